@@ -81,9 +81,10 @@ pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use gaps::{GapList, find_unfit, list_gaps};
 pub use klamm_plan as plan;
 pub use moves::batched::WaveOptions;
-pub use moves::drain::{Drain, DrainDeadline};
+pub use moves::drain::Drain;
 pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};
 pub use moves::execution::Execution;
+pub use moves::handover::{DrainDeadline, Handover};
 pub use moves::plan::{ExecuteOptions, Executor};
 pub use pacing::Pacing;
 pub use pending::{PendingChange, pending_change};
@@ -149,7 +150,7 @@ pub enum LeadershipError {
     /// this timeout.
     #[error("the accepted changes did not appear in the brokers' metadata within {0:?}")]
     Unconfirmed(Duration),
-    /// A drain did not finish by its [deadline](Drain::deadline).
+    /// A [`Handover`] did not finish by its deadline.
     #[error("the deadline has passed")]
     DeadlinePassed,
     /// A run stopped, because a broker that it was electing did not serve requests.

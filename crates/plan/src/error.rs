@@ -66,6 +66,9 @@ pub enum PlanError {
     /// The plan only runs elections, so it has no replica orders to restore.
     #[error("an election plan changes no replica order, so it cannot be restored")]
     NotRestorable,
+    /// The plan records a [handover](crate::Plan::handover), which chooses its successors as it runs.
+    #[error("the plan of a drain with a deadline can only be restored; repeat that drain instead")]
+    NotApplicable,
     /// A node of a rolling restart could not stop safely even in a healthy cluster.
     #[error("node {id} cannot stop safely: {reason}")]
     CannotStop {

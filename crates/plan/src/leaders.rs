@@ -6,6 +6,7 @@ pub(crate) mod drain;
 pub(crate) mod effect;
 pub(crate) mod forecast;
 pub(crate) mod format;
+pub(crate) mod handover;
 pub(crate) mod load;
 pub(crate) mod plan;
 pub(crate) mod planners;

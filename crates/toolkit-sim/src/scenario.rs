@@ -50,8 +50,6 @@ pub(crate) struct Scenario {
     pub(crate) batch_size: NonZeroUsize,
     /// `--sample`, which makes a balance one with `--weight bytes`.
     pub(crate) sample: Option<Duration>,
-    /// `drain --deadline`.
-    pub(crate) deadline: Option<Duration>,
     /// The command is killed and repeated after each of these numbers of requests.
     pub(crate) interruptions: Vec<u64>,
     pub(crate) faults: Vec<ScheduledFault>,
@@ -374,7 +372,6 @@ impl Scenario {
             scale: 1,
             batch_size: NonZeroUsize::MAX,
             sample: None,
-            deadline: None,
             interruptions: Vec::new(),
             faults: Vec::new(),
             triggered: Vec::new(),

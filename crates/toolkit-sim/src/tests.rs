@@ -1,5 +1,4 @@
 mod admissions;
-mod deadlines;
 mod dir_moves;
 mod drains;
 mod hooks;
@@ -15,6 +14,7 @@ mod postcondition;
 mod records;
 mod refusal_table;
 mod removals;
+mod restarts;
 mod roll_admission;
 mod roll_failures;
 mod roll_parallel;

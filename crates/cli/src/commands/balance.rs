@@ -191,7 +191,8 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             balance.plan
         };
         if !balance.kept_drains.is_empty() {
-            let kept = &balance.kept_drains & &cluster.drained_below_share();
+            let lacking = &cluster.drained_below_share() | &selected.demoted_in_topics();
+            let kept = &balance.kept_drains & &lacking;
             warn_about_kept_drains(&kept, cluster, out);
         }
 

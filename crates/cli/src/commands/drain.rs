@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use klamm_client::BrokerId;
 use klamm_client::leadership::{Drain, DrainDeadline, Execution};
-use klamm_plan::{Cluster, Plan, drained_by_order};
+use klamm_client::{Admin, BrokerId};
+use klamm_plan::{Cluster, Plan, View, drained_by_order};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
@@ -59,12 +59,14 @@ pub(crate) struct DrainArgs {
 
     /// End within this time, for a broker that will stop anyway: 30s, 2m.
     ///
-    /// After half of it, the drain ends its waits, comparisons and trials, and moves the remaining
-    /// leaders at once. Evidence that it already has still refuses a successor.
+    /// The drain then moves the leaders as Kafka's shutdown would, but paced, and keeps the replica
+    /// orders. It takes only the partitions that the broker leads and is preferred for, and does not
+    /// last: any preferred election returns them.
     #[arg(long, value_name = "DURATION", value_parser = deadline)]
     deadline: Option<Duration>,
 
-    /// Save the plan here, for 'klamm restore'; required with --topic or --log-dir.
+    /// Save the plan here, for 'klamm restore'; a lasting drain of some topics or log
+    /// directories requires it.
     ///
     /// The default is one file for each cluster and set of brokers, in $XDG_STATE_HOME/klamm or
     /// ~/.local/state/klamm. In a container, pass a path that outlives it. A dry run needs no file.
@@ -82,9 +84,15 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             .next("drain each broker's directories with a separate command"));
     }
 
+    let selection = BrokerSelection::new(&args.brokers, &args.rack);
+    let select = async |admin: &Admin, view: &View| select(args, &selection, admin, view, out).await;
+    if let Some(deadline) = deadline {
+        let session = Session::new(Source::New, Location::Nowhere, &args.common, out)?;
+        return session.hand_over(deadline, args.plan.as_deref(), select);
+    }
+
     // An excluded topic accepts an outage, so the drain still prepares the whole broker's stop.
     let is_whole = args.topic.is_empty() && args.log_dir.is_empty();
-    let selection = BrokerSelection::new(&args.brokers, &args.rack);
     let location = match args.plan.as_deref() {
         Some(path) => Location::File(path),
         None if is_whole => Location::Drain(&selection),
@@ -95,21 +103,9 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
     let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
     let session = Session::new(Source::New, location, &args.common, out)?
         .excluding(&args.exclude_topic)
-        .with_alternative(&alternative)
-        .with_deadline(deadline);
+        .with_alternative(&alternative);
     session.run(async |admin, view, stored, options| {
-        let brokers = selection.resolve(admin).await?;
-        let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
-        if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
-            scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
-        }
-
-        let selected = scope.clone();
-        let is_selected = move |topic: &str, index| selected.contains(topic, index);
-        let mut drain = Drain::of_selected(brokers.clone(), is_selected);
-        drain.avoided.extend(&args.exclude_broker);
-        drain.deadline = deadline;
-
+        let (mut drain, scope) = select(admin, view).await?;
         let plan = reading(admin, out, drain.plan(admin, view, stored, options)).await;
         let plan = plan.map_err(plan_problem)?;
         warn_about_refills(&view.cluster, &plan, stored, out);
@@ -119,6 +115,27 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             ..plan.into()
         })
     })
+}
+
+/// Returns the drain that the arguments describe, and its partitions.
+async fn select(
+    args: &DrainArgs,
+    selection: &BrokerSelection,
+    admin: &Admin,
+    view: &View,
+    out: &Output,
+) -> Result<(Drain<'static>, Scope), Problem> {
+    let brokers = selection.resolve(admin).await?;
+    let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
+    if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
+        scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
+    }
+
+    let selected = scope.clone();
+    let is_selected = move |topic: &str, index| selected.contains(topic, index);
+    let mut drain = Drain::of_selected(brokers.clone(), is_selected);
+    drain.avoided.extend(&args.exclude_broker);
+    Ok((drain, scope))
 }
 
 fn deadline(text: &str) -> Result<Duration, String> {
@@ -196,7 +213,6 @@ fn planned_command(args: &DrainArgs, avoided: &BTreeSet<BrokerId>, file: Option<
         args.log_dir.iter().map(|dir| dir.display()),
     ));
     words.extend(flags("exclude-broker", excluded));
-    words.extend(flags("deadline", args.deadline.map(Shown)));
     words.extend(flags("timeout", args.common.connection.timeout.map(Shown)));
     words.extend(flags("plan", file.map(Path::display)));
 

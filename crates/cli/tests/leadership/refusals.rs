@@ -158,17 +158,46 @@ async fn override_of_a_repeated_election_ends_the_demotion() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_chooses_the_fit_successor_and_puts_the_unfit_one_last() {
-    for deadline in ["", "--deadline 1m"] {
-        let f = Fixture::with(&[&[1, 2, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
-        f.set_on_broker_2("log.retention.ms", "3600000").await;
+    let f = Fixture::with(&[&[1, 2, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
+    f.set_on_broker_2("log.retention.ms", "3600000").await;
 
-        f.expect(&format!("drain 1 {deadline}"), 0, "log.retention.ms")
-            .await;
-        assert_eq!(f.partitions().await[0].replicas, ids(&[3, 1, 2]));
+    f.expect("drain 1", 0, "log.retention.ms").await;
+    assert_eq!(f.partitions().await[0].replicas, ids(&[3, 1, 2]));
 
-        f.run("restore 1").await;
-        assert_eq!(f.partitions().await[0].replicas, ids(&[1, 3, 2]));
-    }
+    f.run("restore 1").await;
+    assert_eq!(f.partitions().await[0].replicas, ids(&[1, 3, 2]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_with_a_deadline_avoids_the_unfit_successor_and_keeps_the_lists() {
+    let f = Fixture::with(&[&[1, 2, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
+    f.set_on_broker_2("log.retention.ms", "3600000").await;
+
+    f.expect("drain 1 --deadline 1m --dry-run", 0, "log.retention.ms").await;
+    assert_eq!(f.counts().await, [1, 0, 1]);
+
+    f.expect("drain 1 --deadline 1m", 0, "log.retention.ms").await;
+    assert_eq!(f.partitions().await[0].replicas, ids(&[1, 2, 3]));
+    assert_eq!(f.counts().await, [0, 0, 2]);
+
+    f.run("restore 1").await;
+    assert_eq!(f.counts().await, [1, 0, 1]);
+
+    let without_file = "drain 1 --deadline 1m --plan /dev/null/plan.json";
+    f.expect(without_file, 0, "failed to save the plan").await;
+    assert_eq!(f.counts().await, [0, 0, 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_after_a_partial_demotion_of_another_host_is_restored_with_it() {
+    let f = Fixture::with(&[&[1, 3, 2], &[3, 1, 2], &[1, 3, 2]], SHORT_BACKOFF).await;
+    f.set_on_broker_2("log.retention.ms", "3600000").await;
+    f.run("drain 2").await;
+
+    f.expect("restore 2", 1, "log.retention.ms").await;
+    f.set_on_broker_2("log.retention.ms", "604800000").await;
+    f.run("restore 2").await;
+    assert_eq!(f.counts().await, [1, 1, 1]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! Moves leadership. A `plan` and an `election` decide what to change, and run on either loop:
-//! `batched` or `paced`. This module uses `admission`, which must not use it in turn.
+//! `batched` or `paced`. A `handover` has its own, and shares only the rounds of `paced`. This module
+//! uses `admission`, which must not use it in turn.
 
 pub(super) mod batched;
 pub(super) mod demotion;
@@ -8,6 +9,7 @@ pub(super) mod election;
 pub(super) mod epochs;
 pub(super) mod evacuation;
 pub(super) mod execution;
+pub(super) mod handover;
 pub(super) mod health;
 mod paced;
 pub(super) mod plan;

@@ -105,7 +105,8 @@ pub struct Balance {
     /// The topics that a balance by counts makes clearly less even, the worst one first.
     pub skewed_topics: Vec<SkewedTopic>,
     /// Those of [`BalanceOptions::drained`] that have a replicated partition, and are not excluded.
-    /// For a weighted balance, a broker with at least the mean load is not drained.
+    /// For a weighted balance, a broker with at least the mean load is not drained. A broker that is
+    /// [demoted in some topics](Cluster::demoted_in_topics) always is.
     pub drained: BTreeSet<BrokerId>,
     /// The drained brokers to which the balance gives no leadership.
     pub kept_drains: BTreeSet<BrokerId>,
@@ -147,7 +148,9 @@ pub fn plan_balance(
         None => (options.goal == Goal::Weight).then(|| stored_weights(cluster)),
     };
 
-    let drained = drained_unless_busy(cluster, weights.as_ref(), options);
+    // If the other topics made up for a partial demotion, its restore would overload the broker.
+    let mut drained = drained_unless_busy(cluster, weights.as_ref(), options);
+    drained.extend(&cluster.demoted_in_topics() - &options.excluded);
     let mut kept_drains = drained.clone();
 
     // A busy broker needs no restore, but may still have been refused.

@@ -22,17 +22,6 @@ use crate::leaders::share::scope_of;
 use crate::policy::Evidence;
 use crate::{Cluster, Move, Operation, Partition, Plan, PlanError};
 
-/// What a drain has found out about the successors by its deadline.
-#[derive(Clone, Debug, Default)]
-pub struct KnownSuccessors {
-    /// The brokers whose settings and logs have been compared.
-    pub compared: BTreeSet<BrokerId>,
-    /// The brokers that are known to work as leaders.
-    pub proven: BTreeSet<BrokerId>,
-    /// The brokers that the run has refused.
-    pub refused: BTreeSet<BrokerId>,
-}
-
 /// Creates a plan that moves all leadership off `brokers`. The plan puts these brokers last in
 /// every replica list, and spreads their leaderships evenly over the other brokers. It compares
 /// nothing; `Drain::plan` in `klamm-client` does, and then calls this planner.
@@ -62,45 +51,7 @@ pub fn drain_selected(
     previous: Option<&Plan>,
     is_selected: impl Fn(&str, i32) -> bool,
 ) -> Result<Plan, PlanError> {
-    let planner = Planner::new(cluster, brokers, avoided, previous, is_selected)?;
-    Ok(planner.plan(|name, partition, candidates| {
-        planner.prefer_best(name, partition, candidates);
-    }))
-}
-
-/// Like [`drain_selected`], for a drain that has no time left for comparisons and trials.
-///
-/// A partition goes to a compared and proven successor if it has one. Otherwise, it goes to the
-/// first in-sync replica of its list, as in Kafka's controlled shutdown. A choice by counts could
-/// elect a replica that an earlier command has put last.
-pub fn drain_at_deadline(
-    cluster: &Cluster,
-    brokers: &BTreeSet<BrokerId>,
-    avoided: &BTreeSet<BrokerId>,
-    previous: Option<&Plan>,
-    known: &KnownSuccessors,
-    is_selected: impl Fn(&str, i32) -> bool,
-) -> Result<Plan, PlanError> {
-    let planner = Planner::new(cluster, brokers, avoided, previous, is_selected)?;
-    Ok(planner.plan(|name, partition, candidates| {
-        prefer(candidates, |id| !known.refused.contains(id));
-
-        let may_lead = |id| cluster.evidence().may_lead(name, partition, id).is_ok();
-        let is_compared = |&id: &BrokerId| known.compared.contains(&id) && may_lead(id);
-        let is_last_resort = |id: &BrokerId| avoided.contains(id) || planner.behind.contains(id);
-        let is_trusted =
-            |id: &BrokerId| is_compared(id) && known.proven.contains(id) && !is_last_resort(id);
-        if candidates.iter().any(is_trusted) {
-            candidates.retain(is_trusted);
-            return planner.prefer_best(name, partition, candidates);
-        }
-
-        planner.avoid_last_resorts(candidates);
-        if candidates.first().is_some_and(|&first| !may_lead(first)) {
-            prefer(candidates, is_compared);
-        }
-        candidates.truncate(1);
-    }))
+    Ok(Planner::new(cluster, brokers, avoided, previous, is_selected)?.plan())
 }
 
 struct Planner<'a, S> {
@@ -138,9 +89,8 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
         })
     }
 
-    /// Evens out the leaders among the successors that `choose` keeps. It receives the fit ones, if
-    /// a partition has any.
-    fn plan(&self, choose: impl Fn(&SmallString, &Partition, &mut Vec<BrokerId>)) -> Plan {
+    /// Evens out the leaders among the best successors of each partition.
+    fn plan(&self) -> Plan {
         let Self {
             cluster, brokers, ..
         } = self;
@@ -158,7 +108,7 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
             prefer(candidates, |id| {
                 evidence(id) != Some(Evidence::HarmfulSetting)
             });
-            choose(name, partition, candidates);
+            self.prefer_best(name, partition, candidates);
         });
         let leaders = problem.even_out_counts(true, usize::MAX).leaders;
 
@@ -185,14 +135,10 @@ impl<'a, S: Fn(&str, i32) -> bool> Planner<'a, S> {
         partition: &Partition,
         candidates: &mut Vec<BrokerId>,
     ) {
-        self.avoid_last_resorts(candidates);
-        prefer_eligible(candidates, &self.cluster, name, partition);
-        prefer(candidates, |id| !self.already_drained.contains(id));
-    }
-
-    fn avoid_last_resorts(&self, candidates: &mut Vec<BrokerId>) {
         prefer(candidates, |id| !self.avoided.contains(id));
         prefer(candidates, |id| !self.behind.contains(id));
+        prefer_eligible(candidates, &self.cluster, name, partition);
+        prefer(candidates, |id| !self.already_drained.contains(id));
     }
 
     /// Returns the move that puts the drained brokers last, and makes `successor` the leader if one
@@ -268,11 +214,13 @@ impl Plan {
         moves
     }
 
-    /// Adds those of `moves` whose partitions this plan does not change yet, or has restored.
+    /// Adds those of `moves` whose partitions this plan does not reorder yet, or has restored.
     pub fn add_moves(&mut self, mut moves: Vec<Move>) {
         let added: BTreeSet<_> = moves.iter().map(Move::id).collect();
-        self.moves
-            .retain(|change| !change.restored || !added.contains(&change.id()));
+        self.moves.retain(|change| {
+            let is_replaceable = change.restored || change.is_handover;
+            !is_replaceable || !added.contains(&change.id())
+        });
 
         let planned: BTreeSet<_> = self.moves.iter().map(Move::id).collect();
         moves.retain(|change| !planned.contains(&change.id()));

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | `refused_brokers` | The fields of a [`Refusal`] for each broker, by id |
 //! | `inferred` | Whether a restore without a file has made this plan |
+//! | `deadline` | Whether a drain with a deadline has written this plan last |
 //! | `needs_trial` | Whether a broker was drained because it had failed |
 //! | `drain_reasons` | `failed_trial` or `failed_check` for each such broker, by id |
 //! | `demoted_brokers` | By id: the harmful `settings`, and whether the broker is `drained` too |
@@ -24,6 +25,7 @@
 //! | `earlier_targets` | The targets of earlier runs, which the partition may still have |
 //! | `restored` | Whether a restore has finished with it |
 //! | `was_down` | Whether its first replica was down before the drain, and so is not awaited |
+//! | `handed_over` | Whether only its leader has moved. `earlier_targets` is then a temporary order |
 //! | `yields` | Whether a restore leaves the first place to another broker |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,6 +83,8 @@ struct Document {
     unselected_leaders: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     inferred: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    deadline: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     topics: Scope,
     state: State,
@@ -112,6 +116,8 @@ struct Entry {
     was_down: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     yields: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    handed_over: bool,
 }
 
 impl Plan {
@@ -135,6 +141,7 @@ impl Plan {
             refused_brokers: self.refusals.clone(),
             demoted_brokers: BTreeMap::new(),
             inferred: self.is_inferred,
+            deadline: self.is_handover,
             topics: self.topics.clone(),
             unselected_leaders: self.unselected_leaders,
             state: self.state,
@@ -236,6 +243,7 @@ impl Document {
             reasons: BTreeMap::new(),
             refusals: self.refused_brokers,
             is_inferred: self.inferred,
+            is_handover: self.deadline,
             topics: self.topics,
             unselected_leaders: self.unselected_leaders,
             yielded,
@@ -273,6 +281,7 @@ impl Entry {
             restored: change.restored,
             was_down: change.was_down,
             yields: plan.yielded.contains(&change.id()),
+            handed_over: change.is_handover,
         }
     }
 
@@ -307,6 +316,7 @@ impl Entry {
             applied: self.applied,
             restored: self.restored,
             was_down: self.was_down,
+            is_handover: self.handed_over,
             found: None,
         })
     }

@@ -32,6 +32,8 @@ pub struct Plan {
     pub(crate) refusals: Refusals,
     /// See [`Self::is_inferred`].
     pub(crate) is_inferred: bool,
+    /// See [`Self::is_handover`].
+    pub(crate) is_handover: bool,
     /// The topics that a drain covers, even if it has no move there.
     pub(crate) topics: Scope,
     /// The number of partitions of a drain's topics that still prefer its brokers, because it has
@@ -109,6 +111,8 @@ pub struct Move {
     /// Whether the first replica of `original` was down when a drain chose another one. The
     /// restore may then return that order without comparing the replica.
     pub(crate) was_down: bool,
+    /// See [`Self::is_handover`].
+    pub(crate) is_handover: bool,
     /// The order of another plan or tool from which a repeated drain has planned this move. The
     /// file does not store it, because a restore must not mistake it for this plan's order.
     pub(crate) found: Option<Vec<BrokerId>>,
@@ -185,6 +189,7 @@ impl Plan {
             reasons: BTreeMap::new(),
             refusals: Refusals::default(),
             is_inferred: false,
+            is_handover: false,
             topics: Scope::new(),
             unselected_leaders: 0,
             yielded: BTreeSet::new(),
@@ -252,7 +257,8 @@ impl Plan {
             return self.sort_restore(unfit, cluster);
         }
 
-        for change in self.moves.iter_mut().filter(|change| !change.applied) {
+        let is_open = |change: &&mut Move| !change.applied && !change.is_handover;
+        for change in self.moves.iter_mut().filter(is_open) {
             let mut sorted = change.clone();
             sorted.sort_followers(unfit);
             *change = change.retarget(sorted.target, change.elect);
@@ -274,6 +280,10 @@ impl Plan {
     /// save the plan before changing the cluster.
     pub fn begin_apply(&mut self, cluster: &Cluster) -> Result<(), PlanError> {
         self.verify_cluster(cluster)?;
+        if self.is_handover {
+            return Err(PlanError::NotApplicable);
+        }
+
         self.state = State::Applying;
         for change in &mut self.moves {
             change.restored = false;
@@ -291,6 +301,9 @@ impl Plan {
         if self.operation == Operation::Elect {
             return Err(PlanError::NotRestorable);
         }
+
+        // Someone else may later choose the same order as a wave that has not set it.
+        self.set_temporary_orders(&self.temporary_orders(cluster));
 
         self.state = State::Restoring;
         // The restore changes the orders again, except where it cannot reach the partition.
@@ -511,7 +524,12 @@ impl Plan {
     }
 
     fn try_step(&self, change: &Move, cluster: &Cluster) -> Result<Step, Obstacle> {
-        if self.is_restore() && !change.needs_restore() {
+        let is_due = if self.is_restore() {
+            change.needs_restore()
+        } else {
+            !change.is_handover
+        };
+        if !is_due {
             return Ok(Step::Done);
         }
 
@@ -566,6 +584,10 @@ impl Plan {
         let goal = self.goal(change, cluster);
         let preferred = goal[0];
         let require_electable = |id| self.require_electable(change, partition, cluster, id);
+
+        if change.is_handover {
+            return Ok(self.drains(preferred));
+        }
 
         if self.is_restore() {
             // A drained broker gets its position back only once it is in sync, if it can catch up.
@@ -684,6 +706,7 @@ impl Move {
             applied: false,
             restored: false,
             was_down: false,
+            is_handover: false,
             found: None,
         }
     }
@@ -754,7 +777,7 @@ impl Move {
     }
 
     pub(crate) fn needs_restore(&self) -> bool {
-        self.reorders() && !self.restored
+        (self.reorders() || self.is_handover) && !self.restored
     }
 
     pub(crate) fn has_replica_set(&self, replicas: &[BrokerId]) -> bool {

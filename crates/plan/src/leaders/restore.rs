@@ -22,6 +22,10 @@ impl Plan {
         change: &'a Move,
         cluster: &Cluster,
     ) -> Cow<'a, [BrokerId]> {
+        if change.is_handover {
+            return Cow::Owned(change.kept_order(cluster));
+        }
+
         let mut goal = match self.order_by_position(change, cluster) {
             Some(order) => Cow::Owned(order),
             None => Cow::Borrowed(&change.original[..]),
@@ -70,7 +74,8 @@ impl Plan {
 
         for index in 0..self.moves.len() {
             let change = &self.moves[index];
-            if !change.needs_restore() || self.order_by_position(change, cluster).is_some() {
+            let sets_original = change.needs_restore() && !change.is_handover;
+            if !sets_original || self.order_by_position(change, cluster).is_some() {
                 continue;
             }
 

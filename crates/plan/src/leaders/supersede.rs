@@ -70,6 +70,12 @@ impl Plan {
         cluster: &Cluster,
     ) -> Result<Option<Move>, PlanError> {
         let merged = match (old.locate(cluster), new) {
+            // The original of an interrupted wave is still the list to return to.
+            (Ok(_), Some(new)) if old.is_handover => Move {
+                is_handover: false,
+                ..old.retarget(new.target, new.elect)
+            },
+            (_, new) if old.is_handover => new.unwrap_or_else(|| old.clone()),
             (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
             (Ok(partition), None) => {
                 // A completed election stays in the plan, in case the plan is applied again.

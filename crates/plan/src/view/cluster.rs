@@ -181,7 +181,7 @@ impl Cluster {
     }
 
     /// Fails if a broker id is unknown: it is neither a live broker nor in any replica list.
-    pub(crate) fn require_brokers<'a>(
+    pub fn require_brokers<'a>(
         &self,
         ids: impl IntoIterator<Item = &'a BrokerId>,
     ) -> Result<(), PlanError> {

@@ -1,7 +1,7 @@
 //! The demotion of a refused broker, and the end of its evidence.
 
-use klamm_plan::policy::Overrides;
-use klamm_plan::{BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step};
+use klamm_plan::policy::{Evidence, Overrides};
+use klamm_plan::{BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step, drain, plan_balance};
 
 use crate::balance::{fail_over, ring};
 use crate::drain_inferred::restore_without_file;
@@ -235,4 +235,62 @@ fn second_demotion_leaves_the_restore_to_the_inference() {
     let restored = restore(&mut inferred, &after);
     let preferred = partitions(&restored).filter(|found| found.replicas[0] == REFUSED);
     assert_eq!(preferred.count(), 4);
+}
+
+/// Broker 2 is demoted in `t`, and still leads its share of `own`, whose retention is its own.
+fn partly_demoted() -> (Cluster, Plan) {
+    let mut before = restarted_ring();
+    before.topics.insert("own".into(), ring(3, 12));
+
+    let mut demotion = Plan::demotion(&before, REFUSED, |topic, _| topic == "t");
+    demotion.refusals_mut().record(REFUSED, &harmful_setting());
+    let mut demoted = apply(&mut demotion, &before);
+    for index in 0..12 {
+        let partition = ("t".into(), index);
+        demoted
+            .unfit
+            .insert(partition, REFUSED, Evidence::HarmfulSetting);
+    }
+    (demoted, demotion)
+}
+
+fn count_preferred(cluster: &Cluster) -> [usize; 3] {
+    [1, 2, 3].map(|id| {
+        let preferred = partitions(cluster).filter(|found| found.replicas[0] == BrokerId(id));
+        preferred.count()
+    })
+}
+
+#[test]
+fn restore_of_a_drain_after_a_partial_demotion_ends_both() {
+    let (demoted, mut demotion) = partly_demoted();
+    assert_eq!(demoted.demoted_in_topics(), ids(&[2]));
+
+    let mut own = drain(&demoted, &ids(&[2]), &[].into(), None).unwrap();
+    own.refusals_mut().record(REFUSED, &harmful_setting());
+    let mut repaired = apply(&mut own, &demoted);
+    repaired.unfit = Default::default();
+
+    let records = [own.clone()];
+    let mut plan = Plan::drain_to_restore(&repaired, &ids(&[2]), Some(&own), &records).unwrap();
+    assert!(plan.refusals().contains(REFUSED));
+
+    let restored = restore(&mut plan, &repaired);
+    assert_eq!(count_preferred(&restored), [8, 8, 8]);
+    demotion.close_stale(&restored);
+    assert_eq!(demotion.state(), State::Restored);
+}
+
+#[test]
+fn balance_does_not_make_up_for_a_partial_demotion() {
+    let (demoted, mut demotion) = partly_demoted();
+    let mut balance = plan_balance(&demoted, None, &Default::default()).unwrap();
+    assert_eq!(balance.kept_drains, ids(&[2]));
+
+    let mut repaired = apply(&mut balance.plan, &demoted);
+    repaired.unfit = Default::default();
+    assert_eq!(count_preferred(&repaired)[1], 4);
+
+    assert_eq!(count_preferred(&restore_without_file(&repaired, &[2])), [8, 8, 8]);
+    assert_eq!(count_preferred(&restore(&mut demotion, &repaired))[1], 8);
 }

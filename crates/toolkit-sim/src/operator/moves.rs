@@ -12,7 +12,7 @@ use klamm_client::leadership::plan::{
     BalanceOptions, Cluster, Move, PartitionId, Plan, View, plan_balance, transfer_partitions,
 };
 use klamm_client::leadership::{
-    Drain, DrainDeadline, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit,
+    Drain, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit,
     read_view,
 };
 use klamm_client::{Admin, BrokerId};
@@ -102,14 +102,12 @@ impl Operator {
     }
 
     pub(super) async fn drain_brokers(&self, admin: &Admin, brokers: &BTreeSet<BrokerId>) -> Exit {
-        let deadline = self.scenario.deadline.map(DrainDeadline::after);
         let view = self.read_for_moves(admin).await?;
         let file = self.open_file(&view.cluster)?;
         let read_at = Instant::now();
         let unreplicated = self.unreplicated_topics();
         let mut drain =
             Drain::of_selected(brokers.clone(), move |name, _| !unreplicated.contains(name));
-        drain.deadline = deadline;
         let options = self.execute_options(&file, Duration::ZERO);
         let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
 
@@ -265,14 +263,7 @@ impl Operator {
         let result = executor.run_saving(options, Some(&mut file), drop).await;
         let execution = executor.finish();
         file.save(&execution.plan)?;
-        let mut unverified = execution.view.unverified.clone();
-        if self.scenario.deadline.is_some() {
-            unverified.retain(|item| {
-                self.trace(item);
-                !item.reason.contains("deadline")
-            });
-        }
-        self.note_unverified(&unverified);
+        self.note_unverified(&execution.view.unverified);
         self.note_admissions(&execution.admissions);
         self.expect_lower_limits(&execution.admissions);
         let is_drain = !execution.plan.is_restore() && !execution.plan.drained().is_empty();

@@ -92,38 +92,28 @@ fn delays_of_hangs(mut drain: Scenario, election: &str) -> Vec<Duration> {
 /// the outage has excused.
 #[test]
 fn gap_is_refused_again_after_a_failover() {
-    let deadline = |seconds| Some(Duration::from_secs(seconds));
+    let mut failovers = 0;
+    for step in 0..16 {
+        let mut drain = Scenario::new(Command::DrainOnce, &[1, 2], &[3]);
+        // Slow lookups let the failover fall into the comparison.
+        drain.cluster.lookup_time = 2 * TICK;
+        drain.cluster.corrected = Some(BrokerId(3));
+        drain.cluster.returned = Some(BrokerId(3));
+        drain.inject(Fault::Pause, 1, START - TICK * 5 * step, 60);
 
-    // Slow lookups let the failover fall into the comparison. The short deadline has no time for
-    // them, because half of it passes during the first view.
-    for (drained, deadline, lookup_time) in [
-        (&[1, 2][..], None, 2 * TICK),
-        (&[2], deadline(20), 2 * TICK),
-        (&[2], deadline(8), Duration::ZERO),
-    ] {
-        let mut failovers = 0;
-        for step in 0..16 {
-            let mut drain = Scenario::new(Command::DrainOnce, drained, &[3]);
-            drain.deadline = deadline;
-            drain.cluster.lookup_time = lookup_time;
-            drain.cluster.corrected = Some(BrokerId(3));
-            drain.cluster.returned = Some(BrokerId(3));
-            drain.inject(Fault::Pause, 1, START - TICK * 5 * step, 60);
+        let report = simulate(0, |_| drain);
+        let trace = report.trace.join("\n");
+        let Some(failover) = report.time_of("t0-0 (leader 2") else {
+            continue;
+        };
+        failovers += 1;
 
-            let report = simulate(0, |_| drain);
-            let trace = report.trace.join("\n");
-            let Some(failover) = report.time_of("t0-0 (leader 2") else {
-                continue;
-            };
-            failovers += 1;
-
-            // Kafka has no conditional election, so a failover during the last read goes unnoticed.
-            let election = report.time_of("t0-0 (leader 3");
-            assert!(
-                election.is_none_or(|at| at < failover + 5 * TICK),
-                "{trace}"
-            );
-        }
-        assert!(failovers > 0, "{drained:?}");
+        // Kafka has no conditional election, so a failover during the last read goes unnoticed.
+        let election = report.time_of("t0-0 (leader 3");
+        assert!(
+            election.is_none_or(|at| at < failover + 5 * TICK),
+            "{trace}"
+        );
     }
+    assert!(failovers > 0);
 }

@@ -150,7 +150,16 @@ pub(crate) fn warn_about_demotion(admission: &Admission, out: &Output) {
 pub(crate) fn warn_about_unfit(execution: &Execution, out: &Output) {
     for result in &execution.followers {
         let is_refusal = |other: &Admission| other.broker == result.broker && other.has_objection();
-        if !execution.admissions.iter().any(is_refusal) {
+        if execution.admissions.iter().any(is_refusal) {
+            continue;
+        }
+
+        if execution.plan.is_handover() && !execution.plan.is_restore() {
+            out.warn(&format!(
+                "{}. This drain does not elect these replicas; see docs/guides/refused-broker.md",
+                result.describe_unfit()
+            ));
+        } else {
             out.warn(&result.sort_warning());
         }
     }

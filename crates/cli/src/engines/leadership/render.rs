@@ -51,6 +51,9 @@ pub(super) struct Report<'a> {
     /// The brokers of a drain that has left them no partition to lead.
     #[serde(skip)]
     vacated: BTreeSet<BrokerId>,
+    /// Whether the remaining leaders are left to Kafka's shutdown, and so are no failure.
+    #[serde(skip)]
+    is_handover: bool,
 }
 
 /// A selected partition that a drained broker leads in the end, or may lead if it is hidden.
@@ -148,6 +151,7 @@ impl<'a> Report<'a> {
         report.unverified = unverified.map(ToString::to_string).collect();
         report.admissions = execution.admissions.iter().map(Into::into).collect();
         report.caveats = caveats(&execution.admissions, &BTreeSet::new());
+        report.is_handover = plan.is_handover();
         report.is_complete = execution.is_complete(is_selected);
 
         let drained = plan.drained();
@@ -172,6 +176,19 @@ impl<'a> Report<'a> {
         self.refilled = elected
             .filter(|&id| drained.contains(&BrokerId(id)))
             .collect();
+    }
+
+    /// Counts the selected partitions that the drained brokers still lead.
+    pub(super) fn count_leaders_left(&self) -> usize {
+        self.still_leading.len()
+    }
+
+    /// Returns those partitions, if the drain should have moved them all.
+    fn undrained(&self) -> &[StillLeading] {
+        if self.is_handover {
+            return &[];
+        }
+        &self.still_leading
     }
 
     /// Iterates over the partitions that have a new leader.
@@ -312,7 +329,7 @@ impl<'a> Report<'a> {
         let open = self.partitions.iter().filter(|row| !row.is_settled);
         let explained: BTreeSet<_> = open.map(|row| (row.topic, row.partition)).collect();
         let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for led in &self.still_leading {
+        for led in self.undrained() {
             if !explained.contains(&(&led.topic, led.partition)) {
                 let name = format!("{}-{}", led.topic, led.partition);
                 groups
@@ -368,7 +385,7 @@ impl<'a> Report<'a> {
             (failed, "failed"),
             (unknown, "unknown"),
             (pending, "pending"),
-            (self.still_leading.len(), "not drained"),
+            (self.undrained().len(), "not drained"),
         ];
         for (count, label) in others.into_iter().filter(|&(count, _)| count > 0) {
             text += &format!(", {count} {label}");

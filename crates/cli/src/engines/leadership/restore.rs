@@ -18,25 +18,13 @@ pub(super) fn plan_restore(
     cluster: &Cluster,
     out: &Output,
 ) -> Result<Plan, Problem> {
-    let unrestored = stored.filter(|plan| !plan.drained().is_empty());
-    if let Some(plan) = unrestored.filter(|plan| !plan.needs_inference(cluster)) {
-        return Ok(plan.clone());
-    }
-
     let files = saved_drains::files().list(cluster);
     let records: Vec<_> = files.into_iter().map(|(_, plan)| plan).collect();
-    let mut inferred = Plan::infer_drain(cluster, brokers, &records).map_err(plan_problem)?;
-    if let Some(stored) = stored {
-        inferred.refusals_mut().add(stored.refusals());
-    }
+    let plan = Plan::drain_to_restore(cluster, brokers, stored, &records).map_err(plan_problem)?;
 
-    if inferred.moves().is_empty() {
-        // An empty drain can still hold the evidence that only its restore ends.
-        return Ok(unrestored.cloned().unwrap_or(inferred));
-    }
-
+    let is_new = plan.is_inferred() && !plan.moves().is_empty() && stored != Some(&plan);
     let is_recorded = |&id: &BrokerId| records.iter().any(|record| record.holds_back(id));
-    if !brokers.iter().all(is_recorded) {
+    if is_new && !brokers.iter().all(is_recorded) {
         out.warn(&format!(
             "no file on this host records why {} went last, so this restore returns a share of each \
              topic, instead of the original partitions; {}",
@@ -44,7 +32,7 @@ pub(super) fn plan_restore(
             saved_drains::repair_first(brokers)
         ));
     }
-    Ok(inferred)
+    Ok(plan)
 }
 
 /// Says that a restore has nothing to do. `brokers` are its operands, unless it has named a file.

@@ -1,17 +1,18 @@
 //! The workflow shared by `drain`, `restore`, `transfer`, `balance` and `apply`: connect, plan the
 //! leadership changes, prompt for confirmation, save the plan, execute it and print the results.
 
+mod handover;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    Admission, Drain, DrainDeadline, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
+    Admission, Drain, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
     Pacing, Poller, read_view,
 };
 use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_by_order};
-use tokio::time::timeout_at;
 
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
@@ -103,7 +104,6 @@ pub(crate) struct Session<'a> {
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
     alternative: Option<Alternative<'a>>,
-    deadline: Option<DrainDeadline>,
     out: &'a Output,
 }
 
@@ -130,19 +130,12 @@ impl<'a> Session<'a> {
             drained: BTreeSet::new(),
             warned: Vec::new(),
             alternative: None,
-            deadline: None,
             out,
         })
     }
 
     pub(crate) fn with_alternative(mut self, alternative: Alternative<'a>) -> Self {
         self.alternative = Some(alternative);
-        self
-    }
-
-    /// Limits the time until the first change. The drain keeps the deadline from then on.
-    pub(crate) fn with_deadline(mut self, deadline: Option<DrainDeadline>) -> Self {
-        self.deadline = deadline;
         self
     }
 
@@ -202,11 +195,8 @@ impl<'a> Session<'a> {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
             let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-            let deadline = self.deadline;
-            let admin = interrupt
-                .run(UNCHANGED, within(deadline, self.connect()))
-                .await?;
-            let prepared = interrupt.race(within(deadline, async {
+            let admin = interrupt.run(UNCHANGED, self.connect()).await?;
+            let prepared = interrupt.race(async {
                 let view = self.observe(&admin).await?;
                 let read_at = Instant::now();
                 self.open_default_file(&admin, &view).await?;
@@ -228,7 +218,7 @@ impl<'a> Session<'a> {
                 }
                 self.prepare(&admin, planned.plan, planned.drain, view, read_at)
                     .await
-            }));
+            });
             match prepared.await.map_err(interrupted)?? {
                 Some(executor) => self.execute(&admin, executor, &mut interrupt).await,
                 None => Ok(Exit::Done),
@@ -487,7 +477,11 @@ impl<'a> Session<'a> {
     /// Ends a complete restore, or its dry run.
     fn finish_restore(&self, plan: &Plan, cluster: &Cluster) -> Result<(), Problem> {
         let is_strict = self.strict.strict && !self.args.dry_run;
-        verify_restore(plan, cluster, is_strict, self.out)?;
+
+        // A hook's restore ends no other drain. One that names the broker should point to that.
+        if !plan.is_handover() || self.store.is_default() {
+            verify_restore(plan, cluster, is_strict, self.out)?;
+        }
 
         if plan.state() == State::Restored {
             self.store.discard();
@@ -560,20 +554,4 @@ impl<'a> Session<'a> {
         }
         written
     }
-}
-
-/// Runs the `preparation` of a command, which fails once the `deadline` has passed.
-async fn within<T>(
-    deadline: Option<DrainDeadline>,
-    preparation: impl Future<Output = Result<T, Problem>>,
-) -> Result<T, Problem> {
-    let Some(deadline) = deadline else {
-        return preparation.await;
-    };
-
-    timeout_at(deadline.end(), preparation).await.map_err(|_| {
-        Problem::failure(UNCHANGED)
-            .because("the deadline passed before the drain could begin")
-            .next("run 'klamm check'. If the broker stops now, Kafka's own shutdown moves its leaders")
-    })?
 }

@@ -73,11 +73,9 @@ impl DrainRecord<'_> {
                 }
                 record
             }
-            // A restore returns its brokers from any order, so it lacks only the other partitions.
             Self::Restore(plan) => {
                 let mut record = plan.clone();
-                record.add_moves(drain.moves().to_vec());
-                record.refusals_mut().add(drain.refusals());
+                record.add_demotion(drain, cluster);
                 record
             }
         };

@@ -274,7 +274,7 @@ impl Admission {
     }
 
     /// Describes why the broker has [unfit](Self::unfit) replicas.
-    pub(crate) fn describe_unfit(&self) -> String {
+    pub fn describe_unfit(&self) -> String {
         if self.step.is_some() {
             self.detail.clone()
         } else if self.gaps.is_empty() {

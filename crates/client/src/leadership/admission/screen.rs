@@ -69,6 +69,26 @@ pub(crate) async fn screen(
     admissions
 }
 
+/// Like [`screen`], but reads no logs unless a broker has a recorded compaction. Returns a result
+/// for each broker.
+pub(crate) async fn screen_settings(
+    admin: &Admin,
+    view: &View,
+    incoming: &Incoming,
+    policy: &Policy,
+    refusals: &mut Refusals,
+) -> Vec<Admission> {
+    let mut comparison = compare(admin, view, incoming, policy, Role::Leader).await;
+
+    let no_logs = incoming.keys().map(|&id| (id, Vec::new())).collect();
+    comparison
+        .add_logs(admin, view, &no_logs, policy, refusals)
+        .await;
+
+    let decide = |&broker| comparison.decide(broker, &policy.rules);
+    incoming.keys().map(decide).collect()
+}
+
 /// Whether partition `name` [needs a new leader](View::needs_new_leader).
 pub(crate) fn is_in_outage(view: &View, name: &TopicPartition) -> bool {
     find(&view.cluster, name).is_some_and(|partition| view.needs_new_leader(partition))

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::evacuation::Evacuation;
 use super::find;
-use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
+use crate::leadership::admission::followers::{MAX_DELAY, compare_followers, followers, unfit_of};
 use crate::leadership::admission::{DrainRecord, Policy, Terms};
 use crate::leadership::{
     Admission, AdmissionResult, BoxFuture, DrainFile, ExecuteOptions, Execution, Executor,
@@ -169,8 +169,13 @@ impl Demotion<'_> {
         };
         let replicas = followers(&compared, |topic, partition| is_hosted(topic, partition));
 
+        // Such a setting shows the affected lists, and only the other followers need lookups.
         let mut policy = self.policy.clone();
-        policy.limit_to(MAX_COMPARISON_TIME);
+        policy.limit_to(if self.refusal.deletes_as_follower() {
+            MAX_DELAY
+        } else {
+            MAX_COMPARISON_TIME
+        });
         let known = self.record.as_ref().map(DrainRecord::refusals);
         let known = &mut known.unwrap_or_default();
         let results = compare_followers(self.admin, &compared, &replicas, &policy, known).await;

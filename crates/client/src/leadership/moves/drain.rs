@@ -2,13 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::Duration;
 
 use klamm_plan::policy::Evidence;
-use klamm_plan::{
-    Cluster, KnownSuccessors, Plan, PlanError, Refusals, Unfit, View, drain_at_deadline,
-    drain_selected,
-};
+use klamm_plan::{Cluster, Plan, PlanError, Refusal, Refusals, Unfit, View, drain_selected};
 use tokio::time::Instant;
 
 use crate::leadership::admission::Policy;
@@ -16,9 +12,6 @@ use crate::leadership::admission::followers::{compare_followers, followers, unfi
 use crate::leadership::read::view::evidence_timeout;
 use crate::leadership::{Admission, ExecuteOptions};
 use crate::{Admin, BrokerId};
-
-/// The most time that a drain leaves its caller for the report.
-const MAX_MARGIN: Duration = Duration::from_secs(1);
 
 type Selection<'a> = Box<dyn Fn(&str, i32) -> bool + Send + Sync + 'a>;
 
@@ -28,47 +21,11 @@ pub struct Drain<'a> {
     is_selected: Selection<'a>,
     /// The brokers that take over only as a last resort.
     pub avoided: BTreeSet<BrokerId>,
-    /// When the brokers will stop anyway. After half of that time, the run ends its waits and
-    /// trials, and moves the remaining leaders at once. Evidence that it has still refuses.
-    pub deadline: Option<DrainDeadline>,
     /// The results of the brokers that have unfit replicas.
     followers: Vec<Admission>,
     unfit: Unfit,
-    /// The brokers whose comparison has finished.
-    compared: BTreeSet<BrokerId>,
     /// Whether the planning has waited in vain for a broker, which may have failed since the view.
     pub(super) has_timed_out: bool,
-}
-
-/// The time limit of a [`Drain`].
-#[derive(Clone, Copy, Debug)]
-pub struct DrainDeadline {
-    pub(super) half: Instant,
-    end: Instant,
-}
-
-impl DrainDeadline {
-    /// Returns the deadline that is `total` from now.
-    pub fn after(total: Duration) -> Self {
-        let now = Instant::now();
-        Self {
-            half: now + total / 2,
-            end: now + total - MAX_MARGIN.min(total / 10),
-        }
-    }
-
-    /// Returns when a comparison that begins now must end. A broker that does not respond can delay
-    /// the first view beyond half of the time, and the logs then still get a share of the rest.
-    fn end_of_comparison(self) -> Instant {
-        let now = Instant::now();
-        let share = self.end.saturating_duration_since(now) / 3;
-        self.half.max(now + share)
-    }
-
-    /// Returns when the run ends at the latest, which is shortly before the deadline.
-    pub fn end(self) -> Instant {
-        self.end
-    }
 }
 
 impl<'a> Drain<'a> {
@@ -86,10 +43,8 @@ impl<'a> Drain<'a> {
             brokers,
             is_selected: Box::new(is_selected),
             avoided: BTreeSet::new(),
-            deadline: None,
             followers: Vec::new(),
             unfit: Unfit::default(),
-            compared: BTreeSet::new(),
             has_timed_out: false,
         }
     }
@@ -108,8 +63,22 @@ impl<'a> Drain<'a> {
         options: &ExecuteOptions,
     ) -> Result<Plan, PlanError> {
         let refusals = previous.map(Plan::refusals).cloned().unwrap_or_default();
-        self.plan_with(admin, view, previous, options.policy(), refusals)
-            .await
+        let planning = self.plan_with(admin, view, previous, options.policy(), refusals);
+        let mut plan = planning.await?;
+
+        // The present lists are not the ones to restore if another host has demoted the broker.
+        let demoted = &self.mark(&view.cluster).demoted_in_topics() & &self.brokers;
+        for result in &self.followers {
+            if demoted.contains(&result.broker) {
+                // A failed trial stays in the file that has recorded it.
+                let mut evidence = result.evidence();
+                evidence.failed_trial = false;
+                if evidence != Refusal::default() {
+                    plan.refusals_mut().record(result.broker, &evidence);
+                }
+            }
+        }
+        Ok(plan)
     }
 
     /// Returns the results of the brokers that the planning has found to have unfit replicas.
@@ -124,7 +93,7 @@ impl<'a> Drain<'a> {
         admin: &Admin,
         view: &View,
         previous: Option<&Plan>,
-        mut policy: Policy,
+        policy: Policy,
         mut refusals: Refusals,
     ) -> Result<Plan, PlanError> {
         let followers = followers(view, |topic, partition| {
@@ -135,21 +104,18 @@ impl<'a> Drain<'a> {
             is_hosted && self.is_selected(topic, partition.index)
         });
         let started = Instant::now();
-        policy.until = policy
-            .until
-            .or(self.deadline.map(DrainDeadline::end_of_comparison));
         let mut results = compare_followers(admin, view, &followers, &policy, &mut refusals).await;
 
-        self.compared = followers.keys().copied().collect();
+        let mut compared: BTreeSet<_> = followers.keys().copied().collect();
         for result in results.iter().filter(|result| result.may_pass_later()) {
-            self.compared.remove(&result.broker);
+            compared.remove(&result.broker);
         }
         self.has_timed_out =
-            self.compared.len() < followers.len() && started.elapsed() >= evidence_timeout(admin);
+            compared.len() < followers.len() && started.elapsed() >= evidence_timeout(admin);
 
         // An unfinished comparison does not refute the one of an earlier pass.
         for earlier in std::mem::take(&mut self.followers) {
-            if !self.compared.contains(&earlier.broker) {
+            if !compared.contains(&earlier.broker) {
                 results.push(earlier);
             }
         }
@@ -183,47 +149,13 @@ impl<'a> Drain<'a> {
         Ok(plan)
     }
 
-    /// Plans the rest of the drain from what is known, without any request. `admissions` are those
-    /// of the run.
-    pub(super) fn plan_at_deadline(
-        &self,
-        cluster: &Cluster,
-        previous: &Plan,
-        proven: BTreeSet<BrokerId>,
-        admissions: &[Admission],
-    ) -> Result<Plan, PlanError> {
-        let refusals = admissions
-            .iter()
-            .filter(|admission| !admission.is_admitted());
-        let known = KnownSuccessors {
-            compared: self.compared.clone(),
-            proven,
-            refused: refusals.map(|refusal| refusal.broker).collect(),
-        };
-
-        let mut cluster = self.mark(cluster);
-        cluster.unfit.add(&unfit_of(admissions));
-        let avoided = self.last_resorts(&cluster, Some(previous));
-        drain_at_deadline(
-            &cluster,
-            &self.brokers,
-            &avoided,
-            Some(previous),
-            &known,
-            &self.is_selected,
-        )
-    }
-
-    pub(super) fn brokers(&self) -> &BTreeSet<BrokerId> {
+    /// Returns the drained brokers.
+    pub fn brokers(&self) -> &BTreeSet<BrokerId> {
         &self.brokers
     }
 
     pub(super) fn is_selected(&self, topic: &str, index: i32) -> bool {
         (self.is_selected)(topic, index)
-    }
-
-    pub(super) fn is_compared(&self, broker: BrokerId) -> bool {
-        self.compared.contains(&broker)
     }
 
     pub(super) fn unfit(&self) -> &Unfit {
@@ -258,7 +190,7 @@ impl<'a> Drain<'a> {
 
 /// A leader with a recorded compaction has the wrong cleanup policy itself. A follower that differs
 /// only in that setting has the records, and must take over before any replica is copied again.
-fn excuse_intact_follower(result: &mut Admission, cluster: &Cluster, refusals: &Refusals) {
+pub(super) fn excuse_intact_follower(result: &mut Admission, cluster: &Cluster, refusals: &Refusals) {
     if *result.settings != ["log.cleanup.policy"] || refusals.may_be_compacted(result.broker) {
         return;
     }
@@ -277,7 +209,6 @@ impl fmt::Debug for Drain<'_> {
         f.debug_struct("Drain")
             .field("brokers", &self.brokers)
             .field("avoided", &self.avoided)
-            .field("deadline", &self.deadline)
             .finish_non_exhaustive()
     }
 }

@@ -33,11 +33,12 @@ pub struct Execution {
 impl Execution {
     /// Whether the plan has reached its goal: every move [is settled](Self::is_settled), every new
     /// leader was admitted, and a drain has no [remaining leadership](Self::remaining_leaderships).
+    /// A [handover](crate::leadership::Handover) leaves those to Kafka.
     pub fn is_complete(&self, is_selected: impl Fn(&str, i32) -> bool) -> bool {
         let mut moves = self.plan.moves().iter().zip(&self.outcomes);
         moves.all(|(change, outcome)| self.is_settled(change, outcome))
             && self.admissions.iter().all(Admission::is_admitted)
-            && self.remaining_leaderships(is_selected).is_empty()
+            && (self.plan.is_handover() || self.remaining_leaderships(is_selected).is_empty())
     }
 
     /// Whether a move is in its planned state, or is blocked by an event that does not affect the

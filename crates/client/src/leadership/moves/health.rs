@@ -362,6 +362,16 @@ pub(crate) fn keep_unverified(view: &mut View, previous: &View) {
     }
 }
 
+/// A view without a sample of the replication keeps the lags and the stalled links that are known.
+pub(super) fn keep_lags(view: &mut View, earlier: &View) {
+    view.stalled_links.clone_from(&earlier.stalled_links);
+    for (id, state) in &earlier.brokers {
+        if let Some(latest) = view.brokers.get_mut(id) {
+            latest.lagging_replicas.clone_from(&state.lagging_replicas);
+        }
+    }
+}
+
 /// Wraps a snapshot in a view that has no evidence for or against any broker.
 pub(crate) fn without_evidence(cluster: Cluster) -> View {
     let mut view = View::new(cluster);

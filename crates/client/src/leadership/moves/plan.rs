@@ -2,7 +2,6 @@
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
 //! reads the verified view, reorders replicas, elects leaders and confirms the result.
 
-mod deadline;
 mod forecast;
 mod options;
 mod passes;
@@ -75,8 +74,6 @@ pub struct Executor<'a> {
     drain: Option<Drain<'a>>,
     /// The brokers that someone else has put last during the run, because they are being drained.
     rivals: BTreeSet<BrokerId>,
-    /// The brokers that were known to work as leaders before the run.
-    proven: BTreeSet<BrokerId>,
 }
 
 impl<'a> Executor<'a> {
@@ -99,7 +96,6 @@ impl<'a> Executor<'a> {
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
-            proven: view.proven_leaders(|_, _| true),
             refresher: Refresher::after(&view, read_at.into()),
             view,
             read_at: Some(Instant::from_std(read_at)),
@@ -121,7 +117,7 @@ impl<'a> Executor<'a> {
     }
 
     /// Adds the `drain` that has made the plan. A run then plans a partition again if someone else
-    /// changes it, and keeps the drain's [deadline](Drain::deadline).
+    /// changes it.
     #[must_use]
     pub fn with_drain(mut self, drain: Drain<'a>) -> Self {
         self.followers = drain.followers().to_vec();

@@ -358,6 +358,36 @@ pub(crate) fn is_unavailable_topic(error: &ItemError) -> bool {
     )
 }
 
+/// Returns a future that finds the partitions in which `follower` starts no later than its reference.
+/// It omits those that it cannot read, and can be spawned.
+pub(crate) fn complete_logs(
+    admin: &Admin,
+    cluster: &Cluster,
+    follower: BrokerId,
+    references: References,
+) -> impl Future<Output = Vec<TopicPartition>> + Send + use<> {
+    let follower = Logs::new(admin, cluster, follower);
+    let logs = references
+        .iter()
+        .map(|(&id, partitions)| (Logs::new(admin, cluster, id), partitions.clone()))
+        .collect();
+
+    async move {
+        let mut report = LogReport::default();
+        let later = later_starts(&follower, logs, &mut report).await;
+
+        let mut complete = Vec::new();
+        for (leader, missing) in later.unwrap_or_default() {
+            let is_complete = |name: &&TopicPartition| {
+                !missing.contains_key(name) && !report.unreadable.contains_key(name)
+            };
+            let compared = &references[&leader.broker()];
+            complete.extend(compared.iter().filter(is_complete).cloned());
+        }
+        complete
+    }
+}
+
 /// Returns each reference with the offsets that it has before the follower's log starts.
 async fn later_starts(
     follower: &Logs,

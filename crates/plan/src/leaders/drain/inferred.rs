@@ -21,8 +21,9 @@ impl Plan {
     ///
     /// A broker that one of the `records` drains, as with its rack, gets the recorded positions. Any
     /// other gets its share of each topic. If it does not [appear drained](crate::drained_by_order),
-    /// that holds only for the topics in which it is last in every list. The plan has the evidence
-    /// of all `records` against its brokers.
+    /// that holds only for the topics in which it is last in every list. A refused broker gets its
+    /// share of those too, because another host may have demoted it there before the record. The plan
+    /// has the evidence of all `records` against its brokers.
     pub fn infer_drain(
         cluster: &Cluster,
         brokers: &BTreeSet<BrokerId>,
@@ -34,21 +35,18 @@ impl Plan {
 
         let mut restored = cluster.clone();
         for &broker in brokers {
-            let mut moves = Vec::new();
             let can_return =
                 |record: &&Self| record.holds_back(broker) && !record.repeats_demotion(cluster);
-            if let Some(record) = records.iter().find(can_return) {
-                moves = record.moves_that_return(&[broker].into(), &restored);
-            }
-            if moves.is_empty() {
-                let others = &behind - &[broker].into();
-                moves = share_moves(&restored, broker, drained.contains(&broker), &others);
-            }
+            let record = records.iter().find(can_return);
+            let recorded = record.map(|plan| plan.moves_that_return(&[broker].into(), &restored));
+            let is_recorded = recorded.as_ref().is_some_and(|moves| !moves.is_empty());
+            undo(&mut restored, recorded.unwrap_or_default());
 
-            for change in moves {
-                if let Some(partition) = restored.partition_mut(&change.topic, change.partition) {
-                    partition.replicas = change.original;
-                }
+            if !is_recorded || record.is_some_and(|plan| plan.refusals.contains(broker)) {
+                let appears_drained = !is_recorded && drained.contains(&broker);
+                let others = &behind - &[broker].into();
+                let moves = share_moves(&restored, broker, appears_drained, &others);
+                undo(&mut restored, moves);
             }
         }
 
@@ -76,11 +74,46 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Whether the restore of this drain's brokers needs an [inferred](Self::infer_drain) plan instead.
-    /// An empty drain without evidence does not, because its broker may only ever have followed.
-    pub fn needs_inference(&self, cluster: &Cluster) -> bool {
-        let has_only_evidence = self.moves.is_empty() && !self.refused_brokers().is_empty();
-        has_only_evidence || self.repeats_demotion(cluster)
+    /// Returns the drain that `restore` undoes for `brokers`: the `stored` plan of their default
+    /// file, or else an [inferred](Self::infer_drain) one.
+    pub fn drain_to_restore(
+        cluster: &Cluster,
+        brokers: &BTreeSet<BrokerId>,
+        stored: Option<&Self>,
+        records: &[Self],
+    ) -> Result<Self, PlanError> {
+        let unrestored = stored.filter(|plan| !plan.drained().is_empty());
+        if let Some(plan) = unrestored.filter(|plan| !plan.needs_inference(cluster)) {
+            return Ok(plan.clone());
+        }
+
+        let mut inferred = Self::infer_drain(cluster, brokers, records)?;
+        if let Some(stored) = stored {
+            inferred.refusals.add(&stored.refusals);
+        }
+
+        // An empty drain can still hold the evidence that only its restore ends.
+        match unrestored {
+            Some(plan) if inferred.moves.is_empty() => Ok(plan.clone()),
+            _ => Ok(inferred),
+        }
+    }
+
+    /// Whether the restore of this drain would leave an earlier demotion of a refused broker in
+    /// effect. Without evidence, the broker may only ever have followed.
+    fn needs_inference(&self, cluster: &Cluster) -> bool {
+        let refused = self.refused_brokers();
+        if refused.is_empty() {
+            return false;
+        }
+        if self.reorderings().next().is_none() || self.repeats_demotion(cluster) {
+            return true;
+        }
+
+        let mut restored = cluster.clone();
+        undo(&mut restored, self.moves_that_return(&refused, cluster));
+        let lacks_topics = |&id| !share_moves(&restored, id, false, &BTreeSet::new()).is_empty();
+        refused.iter().any(lacks_topics)
     }
 
     /// Whether this plan has refused a broker that an earlier demotion had left without leaders. Its
@@ -110,6 +143,15 @@ impl Plan {
     /// another host, so its restore attempts a trial even if they lead other partitions.
     pub fn is_inferred(&self) -> bool {
         self.is_inferred
+    }
+}
+
+/// Gives the partitions of `moves` their original lists.
+fn undo(cluster: &mut Cluster, moves: Vec<Move>) {
+    for change in moves {
+        if let Some(partition) = cluster.partition_mut(&change.topic, change.partition) {
+            partition.replicas = change.original;
+        }
     }
 }
 

@@ -100,7 +100,7 @@ impl Plan {
         part.limit_restore(cluster);
 
         let mut moves = Vec::new();
-        for change in self.moves.iter().filter(|change| change.needs_restore()) {
+        for change in self.reorderings().filter(|change| change.needs_restore()) {
             let Some(partition) = change.with_same_replicas(cluster) else {
                 continue;
             };
@@ -124,10 +124,10 @@ impl Plan {
     /// Returns this plan's topics. A file that does not list them has only those of its moves.
     fn scope(&self) -> Scope {
         let mut scope = self.topics.clone();
-        for moves in self.moves.chunk_by(|a, b| a.topic == b.topic) {
-            scope
-                .entry(moves[0].topic.to_string())
-                .or_insert(usize::MAX);
+        for change in self.reorderings() {
+            if !scope.contains_key(change.topic.as_str()) {
+                scope.insert(change.topic.to_string(), usize::MAX);
+            }
         }
         scope
     }
@@ -141,8 +141,7 @@ impl Plan {
         }
 
         let moved: BTreeSet<_> = self
-            .moves
-            .iter()
+            .reorderings()
             .map(|change| (&change.topic, change.partition))
             .collect();
 
@@ -193,8 +192,7 @@ impl Plan {
 
     /// Iterates over the moves of the replicated partitions that preferred `broker`.
     fn leader_moves(&self, broker: BrokerId) -> impl Iterator<Item = &Move> {
-        self.moves
-            .iter()
+        self.reorderings()
             .filter(move |change| change.original.len() > 1 && change.original[0] == broker)
     }
 }

@@ -147,22 +147,9 @@ impl Operator {
         brokers: &BTreeSet<BrokerId>,
         stored: Option<&Plan>,
     ) -> Result<Plan, PlanError> {
-        let unrestored = stored.filter(|plan| !plan.drained().is_empty());
-        if let Some(plan) = unrestored.filter(|plan| !plan.needs_inference(cluster)) {
-            return Ok(plan.clone());
-        }
-
         let files = self.drain_files().list(cluster);
         let records: Vec<_> = files.into_iter().map(|(_, plan)| plan).collect();
-        let mut inferred = Plan::infer_drain(cluster, brokers, &records)?;
-        if let Some(stored) = stored {
-            inferred.refusals_mut().add(stored.refusals());
-        }
-
-        match unrestored {
-            Some(plan) if inferred.moves().is_empty() => Ok(plan.clone()),
-            _ => Ok(inferred),
-        }
+        Plan::drain_to_restore(cluster, brokers, stored, &records)
     }
 
     async fn begin_restore(

@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
 use super::{Finding, Part};
-use crate::leadership::admission::{Incoming, Policy, find};
-use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References};
+use crate::leadership::admission::{Incoming, Policy, Replicas, find};
+use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, complete_logs};
 use crate::leadership::{boxed, session};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
@@ -117,6 +117,23 @@ pub(crate) async fn read_gaps(
     reports
 }
 
+/// Returns the `incoming` replicas that start no later than their leaders, and so have no gap. This
+/// needs no lookup by timestamp.
+pub(crate) async fn find_complete(admin: &Admin, view: &View, incoming: &Incoming) -> Replicas {
+    let mut reads = JoinSet::new();
+    for (&broker, names) in incoming {
+        let references = references(view, broker, names);
+        let read = complete_logs(admin, &view.cluster, broker, references);
+        reads.spawn(async move { (broker, read.await) });
+    }
+
+    let mut complete = Replicas::new();
+    for (broker, names) in reads.join_all().await {
+        complete.extend(names.into_iter().map(|name| (broker, name)));
+    }
+    complete
+}
+
 /// Compares only the `incoming` replicas.
 async fn run_queries(
     admin: &Admin,
@@ -135,12 +152,7 @@ async fn run_queries(
     let mut queries = JoinSet::new();
     let mut pending = BTreeSet::new();
     for (&broker, names) in incoming {
-        let mut references = References::new();
-        for name in names {
-            if let Some(id) = reference(view, name, broker) {
-                references.entry(id).or_default().push(name.clone());
-            }
-        }
+        let references = references(view, broker, names);
         if references.is_empty() {
             continue;
         }
@@ -201,6 +213,16 @@ pub(crate) fn reference(
     let mut replicas = partition.leader.iter().chain(&partition.isr).copied();
     replicas
         .find(|&id| id != follower && is_responding(view, id) && !partition.offline.contains(&id))
+}
+
+fn references(view: &View, follower: BrokerId, names: &[TopicPartition]) -> References {
+    let mut references = References::new();
+    for name in names {
+        if let Some(id) = reference(view, name, follower) {
+            references.entry(id).or_default().push(name.clone());
+        }
+    }
+    references
 }
 
 fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> LogQuery {

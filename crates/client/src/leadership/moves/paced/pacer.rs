@@ -31,7 +31,7 @@ const MAX_WAVE: usize = 1_000;
 /// Runs preferred elections in rounds.
 pub(crate) struct Pacer {
     /// Otherwise, each wave is a single round, which no pause follows.
-    pub(super) is_paced: bool,
+    pub(crate) is_paced: bool,
     pub(super) schedule: Schedule,
     pub(super) elected: Elected,
     pacing: Pacing,
@@ -47,19 +47,8 @@ pub(crate) struct Pacer {
     cluster_size: usize,
 }
 
-/// How a round has ended.
-#[derive(PartialEq, Eq)]
-enum RoundEnd {
-    /// The next round can follow.
-    Done,
-    /// The round is finished, but the next one needs a new view.
-    NeedsView,
-    /// The request has timed out, so the round's partitions are still open.
-    Abandoned,
-}
-
 impl Pacer {
-    pub(super) fn new(is_paced: bool) -> Self {
+    pub(crate) fn new(is_paced: bool) -> Self {
         Self {
             is_paced,
             schedule: Schedule::new(0),
@@ -75,7 +64,7 @@ impl Pacer {
     }
 
     /// Adopts the pacing of `view`, whose read took `read_time`.
-    pub(super) fn adapt(&mut self, view: &View, read_time: Duration) {
+    pub(crate) fn adapt(&mut self, view: &View, read_time: Duration) {
         self.pacing = Pacing::of(view);
         self.cluster_size = self.cluster_size.max(view.cluster.partitions().count());
         self.read_times = [self.read_times[1], read_time];
@@ -83,12 +72,31 @@ impl Pacer {
 
     /// Prepares the rounds of the wave in `queue`, which must be paced.
     pub(super) fn begin_wave<W: PacedWork>(&mut self, work: &W, queue: &Queue<'_, W::Change>) {
-        self.activity = self.schedule.activity(&name_of::<W>(queue.wave()[0]));
-        self.schedule.count_open(&leader_changes(work, queue.all()));
+        let activity = self.activity(&name_of::<W>(queue.wave()[0]));
+        self.begin(activity, &leader_changes(work, queue.all()));
         self.total = self.done + queue.all().len();
     }
 
-    pub(super) fn report(&self, notify: &mut impl FnMut(Event)) {
+    /// Prepares the rounds of a wave with this `activity`. The run has yet to make the `open` changes.
+    pub(crate) fn begin(&mut self, activity: Activity, open: &[LeaderChange]) {
+        self.activity = activity;
+        self.schedule.count_open(open);
+        self.total = self.done + open.len();
+    }
+
+    /// Schedules all `changes` of a run, and finds the quiet partitions of a large one.
+    pub(crate) async fn sample(&mut self, admin: &Admin, view: &View, changes: &[LeaderChange]) {
+        self.schedule = Schedule::new(changes.len());
+        if self.is_paced && self.schedule.needs_sample() {
+            self.schedule.sample(admin, view, changes).await;
+        }
+    }
+
+    pub(crate) fn activity(&self, name: &TopicPartition) -> Activity {
+        self.schedule.activity(name)
+    }
+
+    pub(crate) fn report(&self, notify: &mut impl FnMut(Event)) {
         if self.is_paced {
             notify(Event::Paced {
                 done: self.done,
@@ -121,53 +129,53 @@ impl Pacer {
             open.push(LeaderChange { name, from, to });
         }
 
-        // Any broker may forward the request, even one that has just hung.
-        let timeout = self.request_timeout(admin);
-        let client = admin.client.configured(|config| {
-            config.request_timeout = config.request_timeout.min(timeout);
-        });
-        let forwarder = Admin { client };
-
         while !open.is_empty() {
-            let round = if self.is_paced {
-                let rounds = self.schedule.rounds(self.activity);
-                rounds.split_off(self.pacing, &mut open)
-            } else {
-                std::mem::take(&mut open)
-            };
-            let end = self
-                .run_round(admin, &forwarder, view, &round, outcomes)
-                .await?;
-            if end == RoundEnd::Abandoned {
+            let round = self.split_round(&mut open);
+            let Some(requested_at) = self.request_round(admin, &round, outcomes).await? else {
                 open.extend(round);
                 break;
-            }
+            };
 
-            self.done += round.len();
+            let served = self.await_round(admin, view, &round, requested_at, outcomes);
+            let needs_view = served.await?;
             self.report(notify);
-            if end == RoundEnd::NeedsView {
+            if needs_view {
                 break;
             }
         }
         Ok(open.into_iter().map(|change| change.name).collect())
     }
 
-    /// Requests the elections of `round` through `forwarder`, and waits for the new leaders.
-    async fn run_round(
+    /// Removes the next round from the `open` changes of the wave.
+    pub(crate) fn split_round(&self, open: &mut Vec<LeaderChange>) -> Vec<LeaderChange> {
+        if !self.is_paced {
+            return std::mem::take(open);
+        }
+        let rounds = self.schedule.rounds(self.activity);
+        rounds.split_off(self.pacing, open)
+    }
+
+    /// Requests the elections of `round`, and returns when it did so. After a timeout, this returns
+    /// `None`, and the round's partitions are still open.
+    pub(crate) async fn request_round(
         &mut self,
         admin: &Admin,
-        forwarder: &Admin,
-        view: &mut View,
         round: &[LeaderChange],
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
-    ) -> Result<RoundEnd, LeadershipError> {
+    ) -> Result<Option<Instant>, LeadershipError> {
         let mut names = names_of(round);
         names.sort();
         self.elected.partitions.extend(names.iter().cloned());
 
+        // Any broker may forward the request, even one that has just hung.
+        let timeout = self.request_timeout(admin);
+        let client = admin.client.configured(|config| {
+            config.request_timeout = config.request_timeout.min(timeout);
+        });
+        let forwarder = &Admin { client };
+
         // The hung forwarder may be a new leader, so a view must precede the retry. A second
         // timeout in a row is left to the client's retries, so that the run always ends.
-        let timeout = self.request_timeout(admin);
         let started = Instant::now();
         let is_retry = std::mem::take(&mut self.has_timed_out);
         let request = elect(forwarder, ElectionType::Preferred, &names, false, outcomes);
@@ -180,10 +188,22 @@ impl Pacer {
             // The request may have taken effect.
             self.add_leaders(round);
             abandon_connections(admin);
-            return Ok(RoundEnd::Abandoned);
+            return Ok(None);
         }
+        Ok(Some(started))
+    }
 
-        let mut needs_view = started.elapsed() >= timeout;
+    /// Waits for the preferred leaders that `view` shows for a `round`, which was requested at
+    /// `started`. Returns whether the next round needs a new view.
+    pub(crate) async fn await_round(
+        &mut self,
+        admin: &Admin,
+        view: &mut View,
+        round: &[LeaderChange],
+        started: Instant,
+        outcomes: &mut BTreeMap<TopicPartition, Outcome>,
+    ) -> Result<bool, LeadershipError> {
+        let mut needs_view = started.elapsed() >= self.request_timeout(admin);
         let mut changed = round.to_vec();
         changed.retain(|change| outcomes.get(&change.name) == Some(&Outcome::Changed));
         if !changed.is_empty() {
@@ -195,10 +215,8 @@ impl Pacer {
 
         let rounds = self.schedule.rounds_mut(self.activity);
         rounds.record(round.len(), changed.len(), started.elapsed());
-        if needs_view {
-            return Ok(RoundEnd::NeedsView);
-        }
-        Ok(RoundEnd::Done)
+        self.done += round.len();
+        Ok(needs_view)
     }
 
     /// An unpaced round can have thousands of elections, which take the controller longer.
@@ -294,7 +312,7 @@ impl Pacer {
 
     /// Moves the whole rounds that fit into a wave, and at least one, to the front of `changes`.
     /// Returns their length.
-    pub(super) fn arrange_rounds<C>(
+    pub(crate) fn arrange_rounds<C>(
         &self,
         activity: Activity,
         changes: &mut [C],

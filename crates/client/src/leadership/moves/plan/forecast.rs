@@ -86,8 +86,7 @@ impl Executor<'_> {
             self.refusals_mut().confirm_copy(broker);
         }
 
-        let mut policy = options.policy();
-        policy.until = self.deadline().map(|deadline| deadline.half);
+        let policy = options.policy();
         self.admissions.clear();
         if self.drain.is_none() {
             Box::pin(self.sort_unfit(&policy)).await;

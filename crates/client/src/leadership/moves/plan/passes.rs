@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Move, Plan};
-use tokio::time::timeout_at;
+use klamm_plan::Move;
 
 use super::{ExecuteOptions, Executor};
 use crate::BrokerId;
@@ -19,7 +18,7 @@ use crate::leadership::moves::health::Stage;
 use crate::leadership::read::view::Scope;
 use crate::leadership::{AdmissionResult, Event, LeadershipError, PlanFile, boxed};
 
-pub(super) const MAX_PASSES: usize = 4;
+const MAX_PASSES: usize = 4;
 
 impl Executor<'_> {
     /// Like [`Self::run`], but saves the plan in `file` before the first change, and whenever the
@@ -32,19 +31,8 @@ impl Executor<'_> {
     ) -> Result<(), LeadershipError> {
         self.admissions.clear();
 
-        let Some(deadline) = self.deadline() else {
-            let result = Box::pin(self.run_passes(&options, &mut file, &mut notify)).await;
-            self.demote_refused(&options).await;
-            return result;
-        };
-
-        let passes = Box::pin(self.run_passes(&options, &mut file, &mut notify));
-        let result = timeout_at(deadline.half, passes).await.ok();
-        notify(Event::TrialEnded);
-
-        let result = Box::pin(self.meet_deadline(result, deadline, &options, &mut file)).await;
-        // A refusal that is not demoted in time is reported with the drain that does so.
-        let _ = timeout_at(deadline.end(), self.demote_refused(&options)).await;
+        let result = Box::pin(self.run_passes(&options, &mut file, &mut notify)).await;
+        self.demote_refused(&options).await;
         result
     }
 
@@ -78,7 +66,7 @@ impl Executor<'_> {
             }
             let repeats_trial = self.forget_disturbed_trials();
             let mut repairs = Vec::new();
-            if !repeats_trial && !self.is_overtaken() && !self.must_replace_refused() {
+            if !repeats_trial && !self.is_overtaken() {
                 repairs = Box::pin(self.wait_for_rivals()).await?;
                 if repairs.is_empty() {
                     break;
@@ -91,7 +79,7 @@ impl Executor<'_> {
     }
 
     /// Returns the brokers that this run has admitted after a trial, or without the need for one.
-    pub(super) fn tested(&self) -> BTreeSet<BrokerId> {
+    fn tested(&self) -> BTreeSet<BrokerId> {
         let is_tested =
             |result| matches!(result, AdmissionResult::Passed | AdmissionResult::Untested);
         self.admissions
@@ -101,7 +89,7 @@ impl Executor<'_> {
             .collect()
     }
 
-    pub(super) fn save(&self, file: &mut Option<&mut PlanFile>) -> Result<(), LeadershipError> {
+    fn save(&self, file: &mut Option<&mut PlanFile>) -> Result<(), LeadershipError> {
         let Some(file) = file else {
             return Ok(());
         };
@@ -110,17 +98,6 @@ impl Executor<'_> {
             return Ok(());
         }
         file.save(&self.plan).map_err(LeadershipError::Journal)
-    }
-
-    /// Whether a drain with a deadline has just refused a successor. It must find another one
-    /// anyway, and can still test that.
-    fn must_replace_refused(&self) -> bool {
-        let Some(drain) = self.drain.as_ref().filter(|drain| drain.deadline.is_some()) else {
-            return false;
-        };
-        self.admissions
-            .iter()
-            .any(|found| !found.is_admitted() && !drain.avoided.contains(&found.broker))
     }
 
     /// Plans a drain again from the present lists, and adds the `repairs`. A restore derives its
@@ -149,15 +126,7 @@ impl Executor<'_> {
         plan.add_moves(repairs);
 
         self.followers = drain.followers().to_vec();
-        self.replace_plan(plan, &previous)
-    }
-
-    pub(super) fn replace_plan(
-        &mut self,
-        mut plan: Plan,
-        previous: &Plan,
-    ) -> Result<(), LeadershipError> {
-        plan.supersede(previous, &self.view.cluster)?;
+        plan.supersede(&previous, &self.view.cluster)?;
         plan.begin_apply(&self.view.cluster)?;
         self.plan = Arc::new(plan);
         Ok(())

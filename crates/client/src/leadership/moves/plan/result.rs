@@ -30,7 +30,7 @@ impl Executor<'_> {
 
     /// Tests the postcondition on the partitions whose leader the plan has changed. A strict run
     /// counts all partitions of its plan.
-    pub(super) async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
+    async fn verify_result(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
         let mut counted = self.plan.elected(&self.view.cluster);
         for change in self.plan.moves() {
             if is_strict || self.has_new_leader(change) {

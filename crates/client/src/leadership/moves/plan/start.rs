@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::{Move, Obstacle, Refusals, Step};
+use klamm_plan::{BrokerStatus, Move, Obstacle, Refusals, Step};
 
 use super::{ExecuteOptions, Executor};
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
-use crate::leadership::admission::{Policy, Replicas, Terms};
+use crate::leadership::admission::{
+    Policy, Replicas, Terms, incoming_of, passed_replicas, screen_settings,
+};
 use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
-use crate::leadership::moves::screening::screen_run;
+use crate::leadership::moves::screening::{require_admitted, screen_run};
 use crate::leadership::read::view::{Focus, Scope};
 use crate::leadership::{Admission, Event, LeadershipError, Poller, ViewOptions};
 
@@ -54,7 +56,8 @@ impl Executor<'_> {
 
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
-        Box::pin(self.wait_for_replicas(options.wait, notify)).await?;
+        let policy = terms.policy.clone();
+        Box::pin(self.wait_for_replicas(options.wait, policy.as_ref(), notify)).await?;
 
         let health = HealthCheck {
             baseline: self.view.clone(),
@@ -66,7 +69,6 @@ impl Executor<'_> {
         let mut gate = Gate::new(Some(health), Some(wait));
         gate.checks_result = terms.checks_result;
 
-        let policy = terms.policy.clone();
         if let Some(policy) = policy.as_ref().filter(|_| !terms.is_sorted) {
             Box::pin(self.sort_unfit(policy)).await;
         }
@@ -134,15 +136,51 @@ impl Executor<'_> {
         (self.plan.refusals().clone(), self.admissions.clone())
     }
 
+    /// Compares the settings of a broker that has started after a handover, as soon as it responds.
+    /// It is still preferred, so Kafka's rebalancer can elect it once it is in one ISR.
+    async fn refuse_early(
+        &mut self,
+        policy: &Policy,
+        compared: &mut Replicas,
+    ) -> Result<(), LeadershipError> {
+        let mut incoming = incoming_of(&self.plan, &self.view);
+        incoming.retain(|&broker, names| {
+            names.retain(|name| !compared.contains(&(broker, name.clone())));
+            self.view.status(broker) == Some(BrokerStatus::Responding) && !names.is_empty()
+        });
+        if incoming.is_empty() {
+            return Ok(());
+        }
+
+        let refusals = Arc::make_mut(&mut self.plan).refusals_mut();
+        let results = screen_settings(self.admin, &self.view, &incoming, policy, refusals).await;
+        for result in results {
+            if result.is_lasting() {
+                result.merge_into(&mut self.admissions);
+            } else if result.may_pass_later() {
+                incoming.remove(&result.broker);
+            }
+        }
+
+        compared.extend(passed_replicas(&incoming, &[]));
+        require_admitted(&self.admissions)
+    }
+
     async fn wait_for_replicas(
         &mut self,
         timeout: Duration,
+        policy: Option<&Policy>,
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         let mut poller = Poller::new(timeout);
         let mut is_partial = false;
+        let mut compared = Replicas::new();
         loop {
             let lagging = self.plan.awaited(&self.view.cluster);
+            if let Some(policy) = policy.filter(|_| self.plan.is_handover()) {
+                Box::pin(self.refuse_early(policy, &mut compared)).await?;
+            }
+
             poller.postpone(self.refresher.pause);
             let scope = if !lagging.is_empty() && poller.tick().await {
                 notify(Event::Waiting(lagging.len()));

@@ -7,9 +7,9 @@ use klamm_plan::{Effect, Move, Obstacle, PartitionId, Refusals, Step, View};
 
 use super::{Executor, id};
 use crate::leadership::moves::batched::{Expiry, Work};
-use crate::leadership::moves::health::{Stage, keep_unverified};
+use crate::leadership::moves::health::{Stage, keep_lags, keep_unverified};
 use crate::leadership::moves::paced::{PacedWork, Pacer};
-use crate::leadership::read::view::{Focus, Reading};
+use crate::leadership::read::view::{Focus, Reading, Scope};
 use crate::leadership::request::Outcome;
 use crate::leadership::{Admission, Event, LeadershipError, ViewOptions};
 use crate::raw::Deadline;
@@ -17,6 +17,20 @@ use crate::{Admin, BrokerId, MAX_ELECTIONS_PER_REQUEST};
 
 /// The age up to which the view that a plan was made with also serves its first wave.
 const MAX_VIEW_AGE: Duration = Duration::from_millis(500);
+
+impl Executor<'_> {
+    /// Reads the metadata. A new sample of the replication would take time.
+    pub(super) async fn read_without_waiting(&mut self) -> Result<(), LeadershipError> {
+        let earlier = self.view.clone();
+        self.observe(Stage::Final, &Scope::Everything.into())
+            .await?;
+
+        let mut view = self.view.clone();
+        keep_lags(&mut view, &earlier);
+        self.view = view.for_moves();
+        Ok(())
+    }
+}
 
 impl Work for Executor<'_> {
     type Change = Move;

@@ -1,0 +1,509 @@
+//! Runs a [handover](klamm_plan::Plan::handover): the drain with a deadline.
+//!
+//! 1. It puts back the lists of an interrupted wave, and selects the partitions that its brokers
+//!    lead and are preferred for.
+//! 2. It [compares](comparison) the successors while it waits for [`SETTLE_TIME`]. It then skips
+//!    every list that has changed.
+//! 3. Each [wave](wave) elects the successors that are known by then, and puts the lists back.
+//! 4. A second sweep takes the partitions that an election has returned.
+//!
+//! The broker will stop anyway, and Kafka then elects without a comparison or a trial. So the run
+//! tests and demotes nobody, and no other fault of the cluster stops it.
+
+mod comparison;
+mod deadline;
+mod lists;
+mod wave;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use klamm_plan::{
+    Cluster, Move, Obstacle, Partition, Plan, PlanError, Successor, Successors, Unverified, View,
+};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use self::comparison::{Comparison, Findings};
+pub use self::deadline::DrainDeadline;
+use self::lists::Lists;
+use super::find;
+use super::health::{LEADER_WAIT, keep_lags, keep_unverified};
+use super::paced::Pacer;
+use crate::leadership::pacing::LeaderChange;
+use crate::leadership::read::view::{Refresher, Scope};
+use crate::leadership::request::{abandon_connections, elect};
+use crate::leadership::{
+    Drain, Event, ExecuteOptions, Execution, LeadershipError, Outcome, PlanFile, Poller,
+    ViewOptions, topic_partition,
+};
+use crate::{Admin, BrokerId, ElectionType, TopicPartition};
+
+/// Another host's handover puts its lists back within this time. Until then, a list that prefers a
+/// drained broker may be such a temporary one.
+const SETTLE_TIME: Duration = Duration::from_secs(3);
+
+/// How often a partition is handed over. A third sweep would only compete with an election.
+const SWEEPS: usize = 2;
+
+/// How often a run that has no partition ready looks again.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A drain for brokers that will stop anyway. It moves their leaders as Kafka's controlled shutdown
+/// would, but paced, and leaves the replica orders as it found them.
+#[derive(Debug)]
+pub struct Handover<'a> {
+    admin: &'a Admin,
+    brokers: BTreeSet<BrokerId>,
+    deadline: DrainDeadline,
+    started: Instant,
+    /// Only the partitions that this run has selected.
+    plan: Plan,
+    lists: Lists<'a>,
+    before: Cluster,
+    view: View,
+    refresher: Refresher,
+    findings: Findings,
+    /// The number of sweeps that have taken each partition.
+    attempts: BTreeMap<TopicPartition, usize>,
+    /// The partitions that have been seen with another leader.
+    handed_over: BTreeSet<TopicPartition>,
+    /// The result of each partition's last request, or its obstacle.
+    outcomes: BTreeMap<TopicPartition, Outcome>,
+}
+
+/// The partitions that a drained broker still leads.
+#[derive(Default)]
+struct Open {
+    /// Those that can move now, each with its successor.
+    ready: Vec<LeaderChange>,
+    /// Those that wait for a comparison, or for a successor.
+    waiting: Vec<LeaderChange>,
+    /// Whether one has a leader that does not work.
+    is_urgent: bool,
+}
+
+impl<'a> Handover<'a> {
+    /// Selects the partitions of `drain` in a `view` of all topics. This sends no request.
+    ///
+    /// A run records them in `file`, whose restore then elects the brokers again. It continues
+    /// without that file if it [cannot use it](Self::file_error).
+    pub fn new(
+        admin: &'a Admin,
+        drain: &Drain<'_>,
+        deadline: DrainDeadline,
+        view: View,
+        file: Option<&'a mut PlanFile>,
+    ) -> Result<Self, PlanError> {
+        let mut view = view.for_moves();
+        view.cluster.require_brokers(&drain.avoided)?;
+
+        let mut lists = Lists::new(file, &view.cluster);
+        lists.forecast(&mut view.cluster);
+
+        let brokers = drain.brokers().clone();
+        let is_selected = |topic: &str, index| drain.is_selected(topic, index);
+        let plan = Plan::handover(&view.cluster, &brokers, is_selected)?;
+        lists.record(&plan, &view.cluster);
+
+        let mut successors = Successors::new(&view.cluster, &brokers);
+        successors.avoided.clone_from(&drain.avoided);
+
+        let started = Instant::now();
+        Ok(Self {
+            admin,
+            brokers,
+            deadline,
+            started,
+            findings: Findings::new(successors, lists.refusals()),
+            plan,
+            lists,
+            before: view.cluster.clone(),
+            refresher: Refresher::after(&view, started),
+            view,
+            attempts: BTreeMap::new(),
+            handed_over: BTreeSet::new(),
+            outcomes: BTreeMap::new(),
+        })
+    }
+
+    /// Compares the successors, and predicts the result of a run. This changes nothing in the
+    /// cluster.
+    pub async fn forecast(&mut self, options: &ExecuteOptions) -> Execution {
+        let (comparison, findings) = self.comparison(options);
+        let _ = timeout_at(self.deadline.end_of_lookups, comparison.run()).await;
+        self.findings = findings.borrow().clone();
+
+        let mut view = self.view.clone();
+        let mut outcomes = Vec::new();
+        for change in self.plan.moves() {
+            let Some(partition) = view.cluster.partition_mut(&change.topic, change.partition)
+            else {
+                continue;
+            };
+
+            let successors = &self.findings.successors;
+            match successors.choose(&self.view.cluster, &change.topic, partition) {
+                Successor::Fit(id) | Successor::Uncompared(id) => {
+                    partition.leader = Some(id);
+                    outcomes.push(Outcome::Changed);
+                }
+                Successor::None(obstacle) => outcomes.push(Outcome::Skipped(obstacle)),
+            }
+        }
+        self.execution(self.plan.clone(), view, outcomes)
+    }
+
+    /// Hands the partitions over, and ends by the deadline. Per-partition errors do not stop the
+    /// run; [`Self::finish`] reports them. A caller that drops the future should then call
+    /// [`Self::put_back`].
+    pub async fn run(
+        &mut self,
+        options: &ExecuteOptions,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        let (comparison, findings) = self.comparison(options);
+        let background = async {
+            comparison.run().await;
+            std::future::pending().await
+        };
+
+        let end_of_waves = self.deadline.end_of_waves;
+        let sweeps = Box::pin(self.sweep(options, &findings, &mut notify));
+        let result = tokio::select! {
+            biased;
+            never = Box::pin(background) => never,
+            result = timeout_at(end_of_waves, sweeps) => result,
+        };
+        if result.is_err() {
+            abandon_connections(self.admin);
+        }
+
+        let put_back = Box::pin(self.put_back()).await;
+        result.unwrap_or(Err(LeadershipError::DeadlinePassed))?;
+        put_back?;
+
+        let uncompared = self.find_unverified(&self.view);
+        match self.view.unverified.iter().chain(&uncompared).next() {
+            Some(item) if options.strict => Err(LeadershipError::Unverified(item.clone())),
+            _ => Ok(()),
+        }
+    }
+
+    /// Puts back the lists that an unfinished wave has changed, and updates the file.
+    pub async fn put_back(&mut self) -> Result<(), LeadershipError> {
+        let result = timeout_at(self.deadline.end(), self.put_back_and_confirm()).await;
+        self.lists.save(&self.findings.refusals, []);
+        result.unwrap_or(Err(LeadershipError::DeadlinePassed))
+    }
+
+    /// Returns why the file does not record this run, if it does not.
+    pub fn file_error(&self) -> Option<&str> {
+        self.lists.file_error()
+    }
+
+    /// Returns the result, even if the run is incomplete. Its plan has only this run's partitions,
+    /// and must not replace the one in the file.
+    pub fn finish(self) -> Execution {
+        let mut plan = self.plan.clone();
+        plan.retain_moves(|change| {
+            let name = name_of(change);
+            self.attempts.contains_key(&name) || self.find_unchanged(change).is_some()
+        });
+
+        let outcomes = plan.moves().iter().map(|change| self.outcome(change));
+        let outcomes = outcomes.collect();
+        self.execution(plan, self.view.clone(), outcomes)
+    }
+
+    fn comparison(&mut self, options: &ExecuteOptions) -> (Comparison, watch::Receiver<Findings>) {
+        self.findings.successors.forced = options.overrides.brokers.clone();
+        let findings = self.findings.clone();
+        Comparison::new(self.admin, &self.view, &self.plan, options, findings)
+    }
+
+    async fn sweep(
+        &mut self,
+        options: &ExecuteOptions,
+        findings: &watch::Receiver<Findings>,
+        notify: &mut impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        self.lists.save(&self.findings.refusals, []);
+        self.lists.put_back(self.admin, None).await?;
+        if self.plan.moves().is_empty() {
+            return Ok(());
+        }
+
+        // A denial must not wait for the lookups.
+        let no_outcomes = &mut BTreeMap::new();
+        elect(self.admin, ElectionType::Preferred, &[], false, no_outcomes).await?;
+
+        let mut pacer = Pacer::new(options.pace);
+        let selected = self.find_open(options);
+        let selected = [selected.ready, selected.waiting].concat();
+        tokio::join!(
+            pacer.sample(self.admin, &self.view, &selected),
+            sleep_until(self.started + SETTLE_TIME)
+        );
+
+        let mut findings = findings.clone();
+        let mut has_failed = false;
+        loop {
+            let began = Instant::now();
+            let is_paced = pacer.is_paced && began < self.deadline.end_of_pacing;
+            self.read(is_paced).await?;
+            pacer.adapt(&self.view, began.elapsed());
+            self.findings.update(&findings.borrow_and_update());
+
+            let open = self.find_open(options);
+            if open.ready.is_empty() && open.waiting.is_empty() {
+                return Ok(());
+            }
+            if Instant::now() >= self.deadline.last_wave {
+                return Err(LeadershipError::DeadlinePassed);
+            }
+            if open.ready.is_empty() {
+                notify(self.describe_wait(&open.waiting));
+                let news = async {
+                    if findings.changed().await.is_err() {
+                        std::future::pending().await
+                    }
+                };
+                let _ = timeout(POLL_INTERVAL, news).await;
+                continue;
+            }
+
+            // A request fails if its forwarder is stopping too, so only a second failure counts.
+            pacer.is_paced = is_paced && !open.is_urgent;
+            let wave = self.run_wave(open, &mut pacer, options, notify);
+            match Box::pin(wave).await {
+                Err(error) if has_failed => return Err(error),
+                result => has_failed = result.is_err(),
+            }
+        }
+    }
+
+    /// Reads the selected partitions, and puts back any list that a failed request has left.
+    async fn read(&mut self, measures_lag: bool) -> Result<(), LeadershipError> {
+        let options = ViewOptions {
+            replication: measures_lag,
+            ..ViewOptions::METADATA
+        };
+        let selected = self.plan.moves().iter().map(Move::id).collect();
+        self.update_view(options, Scope::Partitions(selected))
+            .await?;
+
+        let cluster = &self.view.cluster;
+        self.lists.put_back(self.admin, Some(cluster)).await?;
+        self.lists.forecast(&mut self.view.cluster);
+        Ok(())
+    }
+
+    async fn update_view(
+        &mut self,
+        options: ViewOptions,
+        scope: Scope,
+    ) -> Result<(), LeadershipError> {
+        let previous = &self.view;
+        let focus = scope.into();
+        let read = self
+            .refresher
+            .read(self.admin, options, Some(previous), &focus);
+        let mut reading = read.await?;
+        self.plan.verify_cluster(&reading.view.cluster)?;
+
+        keep_unverified(&mut reading.view, previous);
+        if !options.replication {
+            keep_lags(&mut reading.view, previous);
+        }
+        reading.view = reading.view.for_moves();
+        reading.apply_to(&mut self.view);
+        self.note_handed_over();
+        Ok(())
+    }
+
+    async fn put_back_and_confirm(&mut self) -> Result<(), LeadershipError> {
+        if self.lists.is_untouched() {
+            return Ok(());
+        }
+
+        // This does not wait for a read, and the loop repeats it after a failure.
+        let _ = self.lists.put_back(self.admin, None).await;
+
+        let mut poller = Poller::new(SETTLE_TIME);
+        loop {
+            self.update_view(ViewOptions::METADATA, Scope::Everything)
+                .await?;
+            let cluster = &self.view.cluster;
+            let result = self.lists.put_back(self.admin, Some(cluster)).await;
+
+            if !self.lists.is_any_visible(cluster) || !poller.tick().await {
+                return Ok(result?);
+            }
+        }
+    }
+
+    fn note_handed_over(&mut self) {
+        for change in self.plan.moves() {
+            let name = name_of(change);
+            let leader = find(&self.view.cluster, &name).and_then(|found| found.leader);
+            if leader.is_some_and(|id| !self.brokers.contains(&id)) {
+                self.handed_over.insert(name);
+            }
+        }
+    }
+
+    /// Returns the partition of `change`, unless someone else has changed its list.
+    fn find_unchanged(&self, change: &Move) -> Option<&Partition> {
+        let partition = self.view.cluster.partition(&change.topic, change.partition);
+        partition.filter(|found| found.replicas == change.original && !found.reassigning)
+    }
+
+    /// Chooses the successors of the present sweep, and records the obstacles of the others.
+    fn find_open(&mut self, options: &ExecuteOptions) -> Open {
+        let now = Instant::now();
+        let cluster = &self.view.cluster;
+        let awaits_lookups = !self.findings.is_complete && now < self.deadline.end_of_lookups;
+        let is_awaited = |obstacle: Obstacle| {
+            let wait = match obstacle {
+                Obstacle::NotInSync(_) | Obstacle::Faulty(..) => options.wait,
+                _ if obstacle.is_overridable() => options.leader_wait.unwrap_or(LEADER_WAIT),
+                _ => Duration::ZERO,
+            };
+            self.started.elapsed() < wait && now < self.deadline.end_of_pacing
+        };
+
+        let mut open = Open::default();
+        let mut obstacles = Vec::new();
+        for change in self.plan.moves() {
+            let name = name_of(change);
+            let Some(partition) = self.find_unchanged(change) else {
+                continue;
+            };
+            let mut leaders = cluster.possible_leaders(partition);
+            let from = leaders.find(|id| self.brokers.contains(id));
+            if from.is_none() || self.attempts(&name) == SWEEPS {
+                continue;
+            }
+
+            let is_urgent = self.view.needs_new_leader(partition);
+            open.is_urgent |= is_urgent;
+
+            let successors = &self.findings.successors;
+            let to = match successors.choose(cluster, &change.topic, partition) {
+                Successor::Uncompared(_) if awaits_lookups && !self.may_skip_lookups(is_urgent) => {
+                    None
+                }
+                Successor::Fit(id) | Successor::Uncompared(id) => Some(id),
+                Successor::None(obstacle) => {
+                    obstacles.push((name.clone(), Outcome::Skipped(obstacle)));
+                    if !is_awaited(obstacle) {
+                        continue;
+                    }
+                    None
+                }
+            };
+            match to {
+                Some(_) => open.ready.push(LeaderChange { name, from, to }),
+                None => open.waiting.push(LeaderChange { name, from, to }),
+            }
+        }
+        self.outcomes.extend(obstacles);
+
+        let sweeps = open.ready.iter().map(|change| self.attempts(&change.name));
+        let sweep = sweeps.min().unwrap_or_default();
+        let is_later = |change: &mut LeaderChange| self.attempts(&change.name) > sweep;
+        open.waiting.extend(open.ready.extract_if(.., is_later));
+        open
+    }
+
+    /// Only a harmful setting may prolong the outage of a partition whose leader does not work.
+    fn may_skip_lookups(&self, is_urgent: bool) -> bool {
+        is_urgent && self.findings.has_settings
+    }
+
+    fn attempts(&self, name: &TopicPartition) -> usize {
+        self.attempts.get(name).copied().unwrap_or_default()
+    }
+
+    fn describe_wait(&self, waiting: &[LeaderChange]) -> Event {
+        let obstacle = waiting
+            .iter()
+            .find_map(|change| match self.outcomes.get(&change.name) {
+                Some(Outcome::Skipped(obstacle)) => Some(*obstacle),
+                _ => None,
+            });
+        match obstacle {
+            Some(obstacle) => Event::Held {
+                partitions: waiting.len(),
+                obstacle,
+            },
+            None => Event::Comparing {
+                replicas: waiting.len(),
+            },
+        }
+    }
+
+    fn outcome(&self, change: &Move) -> Outcome {
+        let name = name_of(change);
+        if let Some(outcome) = self.lists.failure(&name) {
+            return outcome;
+        }
+
+        let Some(partition) = find(&self.view.cluster, &name) else {
+            return Outcome::Skipped(Obstacle::TopicDeleted);
+        };
+        match self.outcomes.get(&name) {
+            _ if self.handed_over.contains(&name) && self.attempts(&name) > 0 => Outcome::Changed,
+            _ if self.handed_over.contains(&name) => Outcome::NotNeeded,
+            _ if partition.is_offline() => Outcome::Skipped(Obstacle::Offline),
+            Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_) | Outcome::Pending)) => {
+                known.clone()
+            }
+            Some(_) => Outcome::Unknown,
+            None => Outcome::Pending,
+        }
+    }
+
+    /// Describes the new leaders in `view` that have not passed a whole comparison.
+    fn find_unverified(&self, view: &View) -> Vec<Unverified> {
+        let elected = self.plan.moves().iter().filter_map(|change| {
+            let leader = view.cluster.partition(&change.topic, change.partition)?.leader?;
+            (!self.brokers.contains(&leader)).then(|| (change.id(), leader))
+        });
+        let is_own = |(id, _): &(_, BrokerId)| {
+            self.attempts.is_empty() || self.attempts.contains_key(&topic_partition(id))
+        };
+        self.findings.describe_uncompared(elected.filter(is_own))
+    }
+
+    fn execution(&self, plan: Plan, mut view: View, outcomes: Vec<Outcome>) -> Execution {
+        let uncompared = self.find_unverified(&view);
+        view.unverified.extend(uncompared);
+
+        let mut followers = self.findings.results.clone();
+        followers.retain(|result| !result.unfit.is_empty());
+
+        let mut admissions = followers.clone();
+        admissions.retain(|result| {
+            let id = result.broker;
+            let mut obstacles = [Obstacle::Gap(id), Obstacle::NotAdmitted(id)].into_iter();
+            obstacles.any(|obstacle| outcomes.contains(&Outcome::Skipped(obstacle)))
+        });
+
+        Execution {
+            plan,
+            before: self.before.clone(),
+            after: view.cluster.clone(),
+            outcomes,
+            view,
+            lagging_leaders: BTreeSet::new(),
+            admissions,
+            followers,
+        }
+    }
+}
+
+fn name_of(change: &Move) -> TopicPartition {
+    topic_partition(&change.id())
+}

@@ -1,0 +1,225 @@
+//! Compares the successors of a handover, and publishes each result as soon as it is known.
+//!
+//! The settings and the log starts come first, because brokers serve them from memory. A follower
+//! that starts no later than its leader then needs no lookup by timestamp. The lookups follow in
+//! batches, and only for the partitions that still have no known successor.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use klamm_plan::policy::Evidence;
+use klamm_plan::{PartitionId, Plan, Refusals, Successor, Successors, Unverified, View};
+use tokio::sync::watch;
+
+use crate::leadership::admission::followers::followers;
+use crate::leadership::admission::logs::{find_complete, read_gaps, unverified};
+use crate::leadership::admission::{Incoming, Policy, screen_settings};
+use crate::leadership::moves::drain::excuse_intact_follower;
+use crate::leadership::{Admission, ExecuteOptions, session};
+use crate::{Admin, BrokerId, TopicPartition};
+
+/// The number of partitions whose lookups end together.
+const BATCH_SIZE: usize = 100;
+
+/// What the comparison has found so far.
+#[derive(Clone, Debug)]
+pub(super) struct Findings {
+    pub(super) successors: Successors,
+    /// One result for each broker that has a finding.
+    pub(super) results: Vec<Admission>,
+    pub(super) refusals: Refusals,
+    pub(super) has_settings: bool,
+    pub(super) is_complete: bool,
+}
+
+pub(super) struct Comparison {
+    admin: Admin,
+    view: View,
+    selected: BTreeSet<PartitionId>,
+    followers: Incoming,
+    policy: Policy,
+    findings: watch::Sender<Findings>,
+}
+
+impl Findings {
+    pub(super) fn new(successors: Successors, refusals: Refusals) -> Self {
+        Self {
+            successors,
+            results: Vec::new(),
+            refusals,
+            has_settings: false,
+            is_complete: false,
+        }
+    }
+
+    /// Adopts the `latest` results, and keeps the brokers that have failed in the run.
+    pub(super) fn update(&mut self, latest: &Self) {
+        let failed = std::mem::take(&mut self.successors.failed);
+        self.clone_from(latest);
+        self.successors.failed = failed;
+    }
+
+    /// Says what was not compared for the `elected` replicas.
+    pub(super) fn describe_uncompared(
+        &self,
+        elected: impl Iterator<Item = (PartitionId, BrokerId)>,
+    ) -> Vec<Unverified> {
+        let mut uncompared = BTreeMap::<_, usize>::new();
+        for replica in elected {
+            let is_fit = self.successors.fit.contains(&replica);
+            *uncompared.entry(replica.1).or_default() += usize::from(!is_fit);
+        }
+
+        let mut items = Vec::new();
+        for (broker, count) in uncompared {
+            let result = self.results.iter().find(|result| result.broker == broker);
+            let missing = result.map(|result| &result.unverified[..]);
+            items.extend_from_slice(missing.unwrap_or_default());
+
+            if count > 0 && missing.is_none_or(<[_]>::is_empty) {
+                let subject = format!("that broker {broker} keeps the records of its new partitions");
+                let reason = format!(
+                    "{count} of them were not compared in time, and it took them over as it would \
+                     have in Kafka's shutdown"
+                );
+                items.push(Unverified::new(Some(broker), subject, reason));
+            }
+        }
+        items.dedup();
+        items
+    }
+
+    fn add(&mut self, result: Admission) {
+        self.successors.unfit.add(&result.unfit);
+        result.merge_into(&mut self.results);
+    }
+
+    /// Records that the log of a replica lacks nothing. Its settings may still be unknown.
+    fn pass(&mut self, broker: BrokerId, name: &TopicPartition) {
+        let is_unread = |result: &Admission| result.broker == broker && result.may_pass_later();
+        if !self.results.iter().any(is_unread) {
+            let partition = (name.topic.clone(), name.partition.0);
+            self.successors.fit.insert((partition, broker));
+        }
+    }
+}
+
+impl Comparison {
+    /// Prepares the comparison for the partitions of `plan`, and returns a receiver of its results.
+    pub(super) fn new(
+        admin: &Admin,
+        view: &View,
+        plan: &Plan,
+        options: &ExecuteOptions,
+        mut findings: Findings,
+    ) -> (Self, watch::Receiver<Findings>) {
+        let selected: BTreeSet<_> = plan.moves().iter().map(|change| change.id()).collect();
+        let mut followers = followers(view, |topic, partition| {
+            selected.contains(&(topic.clone(), partition.index))
+        });
+        followers.retain(|id, _| !plan.drained().contains(id));
+
+        let mut policy = options.policy();
+        policy.rules.strict = false;
+
+        findings.is_complete = false;
+        let (findings, receiver) = watch::channel(findings);
+
+        // Responses are ordered, so a slow read must not share the connections of the elections.
+        let client = session::with_own_pool(&admin.client);
+        let comparison = Self {
+            admin: Admin { client },
+            view: view.clone(),
+            selected,
+            followers,
+            policy,
+            findings,
+        };
+        (comparison, receiver)
+    }
+
+    pub(super) async fn run(self) {
+        if !self.followers.is_empty() {
+            Box::pin(self.compare_from_memory()).await;
+        }
+
+        for batch in self.find_unknown().chunks(BATCH_SIZE) {
+            Box::pin(self.look_up(batch)).await;
+        }
+        self.findings
+            .send_modify(|findings| findings.is_complete = true);
+    }
+
+    async fn compare_from_memory(&self) {
+        let Self {
+            admin,
+            view,
+            followers,
+            policy,
+            ..
+        } = self;
+
+        let mut refusals = self.findings.borrow().refusals.clone();
+        let (results, complete) = tokio::join!(
+            screen_settings(admin, view, followers, policy, &mut refusals),
+            find_complete(admin, view, followers)
+        );
+
+        self.findings.send_modify(|findings| {
+            for mut result in results {
+                excuse_intact_follower(&mut result, &view.cluster, &refusals);
+                findings.add(result);
+            }
+            for (broker, name) in &complete {
+                findings.pass(*broker, name);
+            }
+            findings.refusals = refusals;
+            findings.has_settings = true;
+        });
+    }
+
+    /// Returns the partitions whose choice depends on a lookup.
+    fn find_unknown(&self) -> Vec<PartitionId> {
+        let cluster = &self.view.cluster;
+        let findings = self.findings.borrow();
+        let is_known = |(topic, index): &PartitionId| {
+            let partition = cluster.partition(topic, *index);
+            let choice = partition.map(|found| findings.successors.choose(cluster, topic, found));
+            matches!(choice, Some(Successor::Fit(_)))
+        };
+
+        let unknown = self.selected.iter().filter(|id| !is_known(id));
+        unknown.cloned().collect()
+    }
+
+    /// Compares the logs of a sorted `batch`.
+    async fn look_up(&self, batch: &[PartitionId]) {
+        let mut replicas = self.followers.clone();
+        for (&broker, names) in &mut replicas {
+            let known = &self.findings.borrow().successors;
+            names.retain(|name| {
+                let id = (name.topic.clone(), name.partition.0);
+                batch.binary_search(&id).is_ok()
+                    && !known.unfit.contains(&id.0, id.1, broker)
+                    && !known.fit.contains(&(id, broker))
+            });
+        }
+
+        let reports = read_gaps(&self.admin, &self.view, &replicas, &self.policy).await;
+        self.findings.send_modify(|findings| {
+            for (broker, report) in reports {
+                let missing = unverified(broker, &report).map(|(_, item)| item);
+                if missing.is_none() {
+                    for name in &replicas[&broker] {
+                        findings.pass(broker, name);
+                    }
+                }
+
+                let mut gaps = report.gaps;
+                gaps.retain(|_| self.policy.rules.refuses(Evidence::Gap, broker));
+                let mut result = Admission::of_gaps(broker, gaps);
+                result.unverified.extend(missing);
+                findings.add(result);
+            }
+        });
+    }
+}
