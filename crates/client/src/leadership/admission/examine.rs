@@ -11,7 +11,7 @@
 //! | The first partition receives no record, and neither does a second, steady one | Failed |
 //! | The first partition receives no record, although it was steady until its election | Failed |
 //! | The first partition receives no record, and none is steady | Untested |
-//! | The stalled followers do not resume, a follower fails, or the leader changes | Deferred |
+//! | The stalled followers do not resume, a follower fails or stops, or the leader changes | Deferred |
 //! | A read that the trial depends on keeps failing | Deferred |
 //!
 //! The first partition has only just grown, so its silence proves nothing. While it lasts, the

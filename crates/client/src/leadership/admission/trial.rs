@@ -18,9 +18,9 @@ use super::past::was_steady;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
-use crate::leadership::Pacing;
 use crate::leadership::simulation::wall_clock_ms;
-use crate::{Admin, BrokerId, TopicPartition};
+use crate::leadership::{Pacing, observe};
+use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
 
 /// The longest time for which a follower with the default backoff may fetch nothing.
 const MAX_STALL: Duration = Duration::from_secs(10);
@@ -275,7 +275,10 @@ impl Trial {
         self.elected_order
             .get_or_insert_with(|| sample.replicas.clone());
         let had_grown = self.judge.has_grown();
-        if let Some(observation) = self.judge.observe(elapsed, sample) {
+        if let Some(mut observation) = self.judge.observe(elapsed, sample) {
+            if observation == Observation::Alone && !self.is_follower_in_service().await {
+                observation = Observation::FollowerLeft;
+            }
             return Some(self.interpret(observation));
         }
 
@@ -299,6 +302,19 @@ impl Trial {
             return None;
         }
         self.leader.sample(&self.name, &self.followers).await
+    }
+
+    /// Whether a running follower is in any ISR. A broker in controlled shutdown still responds, but
+    /// has left them all, so its absence says nothing about this leader.
+    async fn is_follower_in_service(&self) -> bool {
+        let Ok(cluster) = observe(&self.leader.admin, &TopicSelection::All).await else {
+            return false;
+        };
+
+        let followers = self.judge.running_followers();
+        cluster.partitions().any(|(.., partition)| {
+            partition.leader.is_some() && partition.isr.iter().any(|id| followers.contains(id))
+        })
     }
 
     /// Keeps a take-back from electing a follower that would delete records. That must be known

@@ -10,7 +10,9 @@ use tokio::time::timeout_at;
 
 use super::{Finding, Part};
 use crate::leadership::admission::{Incoming, Policy, Replicas, find};
-use crate::leadership::read::retention::{LogError, LogQuery, LogReport, References, complete_logs};
+use crate::leadership::read::retention::{
+    LogError, LogQuery, LogReport, References, complete_logs,
+};
 use crate::leadership::{boxed, session};
 use crate::{Admin, BrokerId, ErrorCode, TopicPartition};
 
