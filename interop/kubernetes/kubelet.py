@@ -13,12 +13,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Thread
+from typing import NamedTuple
 from urllib.error import HTTPError
 
 from control_plane import Object, api
 from sandbox import Mounts, Sandbox
 
 from support import run
+
+
+class HookResult(NamedTuple):
+    status: int
+    seconds: float
 
 
 class Kubelet:
@@ -72,6 +78,7 @@ class Pod:
         self.directory: Path = kubelet.directory / self.namespace / f"{self.name}.{number}"
         self.sandbox = Sandbox(self.name, number, self.directory / "containers")
         self.deleted = Event()
+        self.hook_result: HookResult | None = None
 
     def run(self) -> None:
         api("/api/v1/nodes", "POST", {"metadata": {"name": self.node}})
@@ -106,8 +113,24 @@ class Pod:
         while self.is_running_after(0.5):
             pass
 
+        killed_at = time.monotonic() + self.spec["terminationGracePeriodSeconds"]
+        self.run_pre_stop_hook(killed_at)
         self.process.terminate()
-        return finish(self.process, self.spec["terminationGracePeriodSeconds"])
+        return finish(self.process, killed_at - time.monotonic())
+
+    def run_pre_stop_hook(self, killed_at: float) -> None:
+        """Runs the hook for as long as its container runs, and records its result."""
+        hook = self.container.get("lifecycle", {}).get("preStop")
+        if hook is None or self.process.poll() is not None:
+            return
+
+        started = time.monotonic()
+        process = self.spawn(self.container, hook["exec"]["command"], "hook")
+        while process.poll() is None and self.process.poll() is None:
+            if time.monotonic() > killed_at:
+                break
+            time.sleep(0.1)
+        self.hook_result = HookResult(finish(process, 0), time.monotonic() - started)
 
     def is_running_after(self, seconds: float) -> bool:
         return not self.deleted.wait(seconds) and self.process.poll() is None
@@ -166,7 +189,7 @@ class Pod:
             shutil.chown(path, group=self.spec["securityContext"]["fsGroup"])
             path.chmod(0o775)
         elif "secret" in volume:
-            for name, data in self.api(f"secrets/{volume['secret']['secretName']}")["data"].items():
+            for name, data in self.read_secret(volume["secret"]).items():
                 (path / name).write_bytes(base64.b64decode(data))
         elif "projected" in volume:
             account = f"serviceaccounts/{self.spec['serviceAccountName']}"
@@ -177,6 +200,12 @@ class Pod:
             assert "emptyDir" in volume
             path.chmod(0o777)
         return path
+
+    def read_secret(self, source: Object) -> Object:
+        secrets = {secret["metadata"]["name"]: secret for secret in self.api("secrets")["items"]}
+        if source.get("optional") and source["secretName"] not in secrets:
+            return {}
+        return dict(secrets[source["secretName"]]["data"])
 
     def report(self, phase: str, is_ready: bool = False) -> None:
         now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())

@@ -14,10 +14,9 @@ Restart = Callable[[Deployment], None]
 
 @pytest.fixture(scope="class")
 def deployment(kubelet: Kubelet, request: pytest.FixtureRequest) -> Iterator[Deployment]:
-    has_probe = request.cls is TestProbe
-    kafka = Deployment(kubelet, "probe" if has_probe else "control")
-    if has_probe:
-        kafka.kubectl("patch statefulset kafka --patch-file", MANIFESTS / "probe-patch.yaml")
+    kafka = Deployment(kubelet, request.cls.__name__.removeprefix("Test").lower())
+    for patch in request.cls.patches:
+        kafka.kubectl("patch statefulset kafka --patch-file", MANIFESTS / patch)
 
     try:
         kafka.start()
@@ -90,6 +89,8 @@ def count_preferred_leaders(kafka: Deployment) -> int:
 
 
 class TestProbe:
+    patches = ("probe-patch.yaml",)
+
     @pytest.mark.parametrize("restart", [rollout, node_drain])
     def test_restart_keeps_the_min_isr(self, kafka: Deployment, restart: Restart) -> None:
         with kafka.slow_catch_up(), writing() as results:
@@ -177,8 +178,56 @@ class TestProbe:
             assert configs.result()["message.max.bytes"].value == "4000000"
 
 
+def delete_pod(kafka: Deployment, name: str) -> Pod:
+    """Deletes a pod, and returns it once its replacement is in sync."""
+    (pod,) = kafka.pods(name)
+    kafka.kubectl(f"delete pod {name}")
+    kafka.wait_for_ready(3)
+    kafka.wait_for_full_isrs()
+    return pod
+
+
+def elect(kafka: Deployment) -> None:
+    kafka.apply("elect.yaml")
+    wait_for("an election", lambda: count_preferred_leaders(kafka) == PARTITIONS)
+    kafka.kubectl("delete cronjob klamm-elect --cascade=foreground")
+
+
+class TestDrain:
+    patches = ("probe-patch.yaml", "drain-patch.yaml")
+
+    def test_hook_hands_over_or_fails_at_once(self, kafka: Deployment) -> None:
+        lists = [partition.replicas for partition in kafka.partitions()]
+
+        # A pod gets the Secret that exists at its start.
+        for user, status, message in [
+            ("probe", 2, "/etc/klamm-drain/client.properties"),
+            ("admin", 1, "ALTER on the cluster"),
+        ]:
+            kafka.kubectl("delete secret klamm-drain --ignore-not-found")
+            kafka.create_client_secret("klamm-drain", user)
+            pod = delete_pod(kafka, "kafka-0")
+
+            assert pod.hook_result is not None
+            assert pod.hook_result.status == status, read(pod, "hook")
+            assert pod.hook_result.seconds < 10
+            assert message in read(pod, "hook")
+            elect(kafka)
+
+        with writing() as results:
+            pod = delete_pod(kafka, "kafka-0")
+
+        assert pod.hook_result is not None
+        assert pod.hook_result.status == 0, read(pod, "hook")
+        assert "2 partitions changed (2 new leaders)" in read(pod, "hook")
+        assert [partition.replicas for partition in kafka.partitions()] == lists
+        assert set(results) == {None}
+
+
 class TestControl:
     """The same StatefulSet and disruption budget, without the probe."""
+
+    patches = ()
 
     @pytest.mark.parametrize("restart", [rollout, node_drain])
     def test_restart_falls_below_the_min_isr(self, kafka: Deployment, restart: Restart) -> None:
