@@ -16,6 +16,8 @@
 //! The `drain` and `skewed` scenarios measure both directions, as a drain and its restore. In
 //! `skewed` with 50 ms, their longest send may be a fifth of the unpaced commands'.
 //!
+//! In `stop` with 50 ms, the drain hook must halve the longest send of Kafka's own shutdown.
+//!
 //! In `restart`, the broker needs a trial. With 50 ms, `--no-pace` must be faster than Apache
 //! Kafka's tool. The default backoff has no target, because only klamm waits for the followers.
 
@@ -36,6 +38,7 @@ mod restart;
 mod roll;
 mod secured;
 mod setup;
+mod stop;
 mod testbed;
 
 use std::num::{NonZeroU16, NonZeroUsize};
@@ -116,6 +119,8 @@ enum Scenario {
     /// A paced drain and restore of mostly quiet partitions; the peers are the unpaced commands
     /// for the sends, and --baseline for the time
     Skewed,
+    /// The stop of a broker after its drain hook; the peer is a stop without it
+    Stop,
     /// The CPU time of `klamm elect` on klamm's brokers, without clients
     Cpu,
     /// The time and memory of `klamm elect` and Apache Kafka's tool over SASL_SSL, without clients
@@ -126,8 +131,8 @@ impl Options {
     /// Returns the methods to measure, and their peer.
     fn methods(&self) -> Result<(Vec<Method>, Method)> {
         use Method::{
-            Apache, BaselineDrain, DrainedRoll, Idle, Paced, PacedDrain, PacedRoll, Script,
-            Unpaced, UnpacedDrain, UnpacedRoll,
+            Apache, BaselineDrain, DrainedRoll, HookedStop, Idle, Paced, PacedDrain, PacedRoll,
+            Script, Stop, Unpaced, UnpacedDrain, UnpacedRoll,
         };
 
         let (peer, defaults, others): (_, &[Method], &[Method]) = match self.scenario {
@@ -138,6 +143,7 @@ impl Options {
             Scenario::Drain => (BaselineDrain, &[PacedDrain], &[Idle, UnpacedDrain]),
             // The control comes first, because it shows whether the load alone delays sends.
             Scenario::Skewed => (UnpacedDrain, &[Idle, UnpacedDrain, PacedDrain], &[]),
+            Scenario::Stop => (Stop, &[Stop, HookedStop], &[]),
             Scenario::Cpu | Scenario::Secured => (Unpaced, &[], &[]),
         };
         let mut defaults = defaults.to_vec();

@@ -85,7 +85,7 @@ impl Figure {
 
     fn target(self, method: Method, setup: Setup) -> Target {
         use Backoff::{Default, Short};
-        use Method::{DrainedRoll, Paced, PacedDrain, Unpaced};
+        use Method::{DrainedRoll, HookedStop, Paced, PacedDrain, Unpaced};
         use Size::{Even, Large, Restarted, Skewed};
 
         match (method, self, setup.backoff, setup.size) {
@@ -105,6 +105,7 @@ impl Figure {
             (DrainedRoll, Self::LongestOutsideStart, Short, Large) => Target::ratio(3.0),
             (DrainedRoll, Self::Longest, Short, Even) => Target::ratio(5.0),
             (DrainedRoll, Self::Time, Short, Even) => Target::most(200_000.0),
+            (HookedStop, Self::Longest, Short, _) => Target::ratio(2.0),
             (PacedDrain, Self::Longest, Short, Skewed { .. }) => Target::ratio(5.0),
             _ => Target::NONE,
         }

@@ -29,6 +29,10 @@ pub(super) enum Method {
     BaselineDrain,
     /// `klamm drain --no-pace` and `klamm restore --no-pace`
     UnpacedDrain,
+    /// Kafka's controlled shutdown
+    Stop,
+    /// `klamm drain --deadline 2m`, and then that shutdown
+    HookedStop,
     /// No election
     Idle,
 }
@@ -37,6 +41,11 @@ impl Method {
     /// Whether the method needs the leaders to be away from their preferred broker.
     pub(super) fn is_election(self) -> bool {
         matches!(self, Self::Paced | Self::Unpaced | Self::Apache)
+    }
+
+    /// Whether the method leaves the preferred broker stopped.
+    pub(super) fn is_stop(self) -> bool {
+        matches!(self, Self::Stop | Self::HookedStop)
     }
 }
 
@@ -53,6 +62,8 @@ impl fmt::Display for Method {
             Self::PacedDrain => "paced drain and restore",
             Self::BaselineDrain => "the baseline's paced drain and restore",
             Self::UnpacedDrain => "unpaced drain and restore",
+            Self::Stop => "stop",
+            Self::HookedStop => "stop with the hook",
             Self::Idle => "no election",
         })
     }

@@ -16,6 +16,7 @@ use super::method::{Method, elect};
 use super::restart;
 use super::roll::{self, Phase};
 use super::setup::{Setup, Size};
+use super::stop;
 use crate::Result;
 use crate::events::now_ms;
 use crate::process::{apache_tool, klamm_tool};
@@ -80,7 +81,11 @@ impl Testbed {
         let (logs, mut phases) = (Logs::from_now(&self.cluster.nodes)?, Vec::new());
         let (start, ticks) = (now_ms(), MachineTicks::read()?);
         let costs = self.run(method, &mut phases);
-        let skipped = self.cluster.count_skipped()?;
+        let skipped = if method.is_stop() {
+            0
+        } else {
+            self.cluster.count_skipped()?
+        };
         let costs = match costs {
             // A paced election fails if it skips a partition, which is a result.
             Err(_) if method == Method::Paced && skipped > 0 => Vec::new(),
@@ -101,6 +106,12 @@ impl Testbed {
             (Figure::Skipped, skipped as f64),
             (Figure::MachineCpu, cpu),
         ]);
+
+        if method.is_stop() {
+            self.delay_fsyncs(Duration::ZERO);
+            stop::undo(&self.cluster)?;
+            self.clients.recover()?;
+        }
         Ok(sample)
     }
 
@@ -151,6 +162,8 @@ impl Testbed {
                 };
                 return drain::run(cluster, &mut self.clients, binary, &[flag], phases);
             }
+            Method::Stop => return stop::run(cluster, false),
+            Method::HookedStop => return stop::run(cluster, true),
             Method::Idle => {
                 sleep(IDLE);
                 return Ok(Vec::new());
