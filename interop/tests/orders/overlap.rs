@@ -1,4 +1,5 @@
-//! Two hosts shut down at about the same time, and run the commands of the systemd units.
+//! Two hosts drain their brokers at about the same time, for good or with the commands of the
+//! systemd units.
 
 use std::thread;
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub(crate) fn drains(cluster: &mut Cluster) {
             let hosts = [2, 3].map(|id| (id, Shell::new(cluster)));
 
             run_both(&hosts, offset, |id| {
-                format!("klamm drain {id} --deadline 2m --plan drain.json")
+                format!("klamm drain {id} --plan drain.json")
             });
             for partition in cluster.partitions(TOPIC) {
                 let first = [partition.leader, partition.replicas[0]];
@@ -27,8 +28,31 @@ pub(crate) fn drains(cluster: &mut Cluster) {
                 "klamm restore --wait 1m --plan drain.json".to_owned()
             });
             wait_for_original_leaders(cluster);
+
+            let lists = replica_lists(cluster);
+            run_both(&hosts, offset, |id| {
+                format!("klamm drain {id} --deadline 2m --plan drain.json")
+            });
+            assert_eq!(replica_lists(cluster), lists);
+            for partition in cluster.partitions(TOPIC) {
+                let preferred = partition.replicas[0];
+                assert!(
+                    preferred == 1 || partition.leader != preferred,
+                    "{partition:?}"
+                );
+            }
+
+            run_both(&hosts, offset, |_| {
+                "klamm restore --wait 1m --plan drain.json".to_owned()
+            });
+            wait_for_original_leaders(cluster);
         }
     });
+}
+
+fn replica_lists(cluster: &Cluster) -> Vec<Vec<i32>> {
+    let partitions = cluster.partitions(TOPIC).into_iter();
+    partitions.map(|partition| partition.replicas).collect()
 }
 
 /// Runs each host's command. The second begins `offset` after the first.

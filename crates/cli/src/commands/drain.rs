@@ -85,7 +85,8 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
     }
 
     let selection = BrokerSelection::new(&args.brokers, &args.rack);
-    let select = async |admin: &Admin, view: &View| select(args, &selection, admin, view, out).await;
+    let select =
+        async |admin: &Admin, view: &View| select(args, &selection, admin, view, out).await;
     if let Some(deadline) = deadline {
         let session = Session::new(Source::New, Location::Nowhere, &args.common, out)?;
         return session.hand_over(deadline, args.plan.as_deref(), select);

@@ -173,10 +173,12 @@ async fn drain_with_a_deadline_avoids_the_unfit_successor_and_keeps_the_lists() 
     let f = Fixture::with(&[&[1, 2, 3], &[3, 1, 2]], SHORT_BACKOFF).await;
     f.set_on_broker_2("log.retention.ms", "3600000").await;
 
-    f.expect("drain 1 --deadline 1m --dry-run", 0, "log.retention.ms").await;
+    f.expect("drain 1 --deadline 1m --dry-run", 0, "log.retention.ms")
+        .await;
     assert_eq!(f.counts().await, [1, 0, 1]);
 
-    f.expect("drain 1 --deadline 1m", 0, "log.retention.ms").await;
+    f.expect("drain 1 --deadline 1m", 0, "log.retention.ms")
+        .await;
     assert_eq!(f.partitions().await[0].replicas, ids(&[1, 2, 3]));
     assert_eq!(f.counts().await, [0, 0, 2]);
 

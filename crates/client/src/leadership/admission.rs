@@ -65,7 +65,7 @@ use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, AdmissionStep, Deferral};
 pub(super) use self::screen::{
     Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, is_in_outage, screen,
-    screen_settings,    split_by_urgency, successors,
+    screen_settings, split_by_urgency, successors,
 };
 use self::search::{Search, Traffic};
 pub(super) use self::steady::MAX_GAP;

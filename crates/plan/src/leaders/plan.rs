@@ -452,7 +452,9 @@ impl Plan {
                     .is_ok_and(|partition| !cluster.lacks_leader_to_follow(partition, id)),
                 Step::Blocked(Obstacle::Faulty(..)) => true,
                 Step::Blocked(Obstacle::Offline) => {
-                    self.operation == Operation::Transfer && !self.is_restore()
+                    // The last leader of a handed over partition may be restarting too.
+                    change.is_handover
+                        || (self.operation == Operation::Transfer && !self.is_restore())
                 }
                 _ => false,
             });

@@ -1,7 +1,9 @@
 //! The demotion of a refused broker, and the end of its evidence.
 
 use klamm_plan::policy::{Evidence, Overrides};
-use klamm_plan::{BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step, drain, plan_balance};
+use klamm_plan::{
+    BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step, drain, plan_balance,
+};
 
 use crate::balance::{fail_over, ring};
 use crate::drain_inferred::restore_without_file;
@@ -291,6 +293,9 @@ fn balance_does_not_make_up_for_a_partial_demotion() {
     repaired.unfit = Default::default();
     assert_eq!(count_preferred(&repaired)[1], 4);
 
-    assert_eq!(count_preferred(&restore_without_file(&repaired, &[2])), [8, 8, 8]);
+    assert_eq!(
+        count_preferred(&restore_without_file(&repaired, &[2])),
+        [8, 8, 8]
+    );
     assert_eq!(count_preferred(&restore(&mut demotion, &repaired))[1], 8);
 }

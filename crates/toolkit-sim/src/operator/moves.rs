@@ -12,8 +12,7 @@ use klamm_client::leadership::plan::{
     BalanceOptions, Cluster, Move, PartitionId, Plan, View, plan_balance, transfer_partitions,
 };
 use klamm_client::leadership::{
-    Drain, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit,
-    read_view,
+    Drain, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit, read_view,
 };
 use klamm_client::{Admin, BrokerId};
 use tokio::time::{Instant, sleep};

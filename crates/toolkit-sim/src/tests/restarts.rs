@@ -87,7 +87,16 @@ fn run_cycles(spec: ClusterSpec, hosts: Hosts, spread: Duration, cycles: usize) 
             let (exit, demoted) = site.timer().await;
             assert!(exit.is_ok() && demoted.is_empty(), "{}", site.trace());
         }
-        [count_changed(&before, &site.lists()), before.len()]
+
+        let changed = count_changed(&before, &site.lists());
+        for event in site
+            .trace()
+            .lines()
+            .filter(|event| event.contains(" fails: "))
+        {
+            println!("{event}");
+        }
+        [changed, before.len()]
     })
 }
 
@@ -111,7 +120,9 @@ fn ten_cycles_of_restarts_keep_the_replica_orders() {
             for spread in [Duration::ZERO, Duration::from_secs(30)] {
                 let spec = spec(brokers, replication_factor, 48);
                 let [own, lists] = run_cycles(spec, hosts, spread, 10);
-                println!("{brokers} brokers, {replication_factor} replicas, {hosts:?} within {spread:?}: {own} of {lists}");
+                println!(
+                    "{brokers} brokers, {replication_factor} replicas, {hosts:?} within {spread:?}: {own} of {lists}"
+                );
                 changed += own;
                 total += lists;
             }
@@ -206,7 +217,9 @@ fn lasting_drain_in_the_file_of_the_hooks_is_restored() {
     for restarts_first in [false, true] {
         Site::run(0, spec(3, 3, 12), async |site| {
             let before = site.lists();
-            site.lasting_drain(HOST, site.hook_file(HOST)).await.unwrap();
+            site.lasting_drain(HOST, site.hook_file(HOST))
+                .await
+                .unwrap();
             if restarts_first {
                 site.drain_hook(HOST).await.unwrap();
             }
@@ -384,7 +397,11 @@ fn slow_lookups_and_pacing_do_not_outlast_the_deadline() {
         let (before, started) = (site.lists(), Instant::now());
         let deadline = Duration::from_secs(12);
         let result = site.drain_until(HOST, deadline, u64::MAX).await;
-        assert!(result.is_ok() && started.elapsed() < deadline, "{}", site.trace());
+        assert!(
+            result.is_ok() && started.elapsed() < deadline,
+            "{}",
+            site.trace()
+        );
         assert_eq!((site.leaders(HOST), site.lists()), (0, before));
     });
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{
-    Admission, Drain, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
-    Pacing, Poller, read_view,
+    Admission, Drain, ExecuteOptions, Execution, Executor, LeadershipError, Outcome, Pacing,
+    Poller, read_view,
 };
 use klamm_plan::policy::Overrides;
 use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, drained_by_order};

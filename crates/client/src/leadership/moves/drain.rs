@@ -190,7 +190,11 @@ impl<'a> Drain<'a> {
 
 /// A leader with a recorded compaction has the wrong cleanup policy itself. A follower that differs
 /// only in that setting has the records, and must take over before any replica is copied again.
-pub(super) fn excuse_intact_follower(result: &mut Admission, cluster: &Cluster, refusals: &Refusals) {
+pub(super) fn excuse_intact_follower(
+    result: &mut Admission,
+    cluster: &Cluster,
+    refusals: &Refusals,
+) {
     if *result.settings != ["log.cleanup.policy"] || refusals.may_be_compacted(result.broker) {
         return;
     }

@@ -2,9 +2,9 @@
 //!
 //! 1. It puts back the lists of an interrupted wave, and selects the partitions that its brokers
 //!    lead and are preferred for.
-//! 2. It [compares](comparison) the successors while it waits for [`SETTLE_TIME`]. It then skips
+//! 2. It compares the successors while it waits for three seconds. It then skips
 //!    every list that has changed.
-//! 3. Each [wave](wave) elects the successors that are known by then, and puts the lists back.
+//! 3. Each wave elects the successors that are known by then, and puts the lists back.
 //! 4. A second sweep takes the partitions that an election has returned.
 //!
 //! The broker will stop anyway, and Kafka then elects without a comparison or a trial. So the run
@@ -13,14 +13,14 @@
 mod comparison;
 mod deadline;
 mod lists;
+mod open;
+mod result;
 mod wave;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{
-    Cluster, Move, Obstacle, Partition, Plan, PlanError, Successor, Successors, Unverified, View,
-};
+use klamm_plan::{Cluster, Move, Partition, Plan, PlanError, Successors, View};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -28,23 +28,19 @@ use self::comparison::{Comparison, Findings};
 pub use self::deadline::DrainDeadline;
 use self::lists::Lists;
 use super::find;
-use super::health::{LEADER_WAIT, keep_lags, keep_unverified};
+use super::health::{keep_lags, keep_unverified};
 use super::paced::Pacer;
-use crate::leadership::pacing::LeaderChange;
 use crate::leadership::read::view::{Refresher, Scope};
 use crate::leadership::request::{abandon_connections, elect};
 use crate::leadership::{
-    Drain, Event, ExecuteOptions, Execution, LeadershipError, Outcome, PlanFile, Poller,
-    ViewOptions, topic_partition,
+    Drain, Event, ExecuteOptions, LeadershipError, Outcome, PlanFile, Poller, ViewOptions,
+    topic_partition,
 };
 use crate::{Admin, BrokerId, ElectionType, TopicPartition};
 
 /// Another host's handover puts its lists back within this time. Until then, a list that prefers a
 /// drained broker may be such a temporary one.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
-
-/// How often a partition is handed over. A third sweep would only compete with an election.
-const SWEEPS: usize = 2;
 
 /// How often a run that has no partition ready looks again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -70,17 +66,6 @@ pub struct Handover<'a> {
     handed_over: BTreeSet<TopicPartition>,
     /// The result of each partition's last request, or its obstacle.
     outcomes: BTreeMap<TopicPartition, Outcome>,
-}
-
-/// The partitions that a drained broker still leads.
-#[derive(Default)]
-struct Open {
-    /// Those that can move now, each with its successor.
-    ready: Vec<LeaderChange>,
-    /// Those that wait for a comparison, or for a successor.
-    waiting: Vec<LeaderChange>,
-    /// Whether one has a leader that does not work.
-    is_urgent: bool,
 }
 
 impl<'a> Handover<'a> {
@@ -125,33 +110,6 @@ impl<'a> Handover<'a> {
             handed_over: BTreeSet::new(),
             outcomes: BTreeMap::new(),
         })
-    }
-
-    /// Compares the successors, and predicts the result of a run. This changes nothing in the
-    /// cluster.
-    pub async fn forecast(&mut self, options: &ExecuteOptions) -> Execution {
-        let (comparison, findings) = self.comparison(options);
-        let _ = timeout_at(self.deadline.end_of_lookups, comparison.run()).await;
-        self.findings = findings.borrow().clone();
-
-        let mut view = self.view.clone();
-        let mut outcomes = Vec::new();
-        for change in self.plan.moves() {
-            let Some(partition) = view.cluster.partition_mut(&change.topic, change.partition)
-            else {
-                continue;
-            };
-
-            let successors = &self.findings.successors;
-            match successors.choose(&self.view.cluster, &change.topic, partition) {
-                Successor::Fit(id) | Successor::Uncompared(id) => {
-                    partition.leader = Some(id);
-                    outcomes.push(Outcome::Changed);
-                }
-                Successor::None(obstacle) => outcomes.push(Outcome::Skipped(obstacle)),
-            }
-        }
-        self.execution(self.plan.clone(), view, outcomes)
     }
 
     /// Hands the partitions over, and ends by the deadline. Per-partition errors do not stop the
@@ -200,20 +158,6 @@ impl<'a> Handover<'a> {
     /// Returns why the file does not record this run, if it does not.
     pub fn file_error(&self) -> Option<&str> {
         self.lists.file_error()
-    }
-
-    /// Returns the result, even if the run is incomplete. Its plan has only this run's partitions,
-    /// and must not replace the one in the file.
-    pub fn finish(self) -> Execution {
-        let mut plan = self.plan.clone();
-        plan.retain_moves(|change| {
-            let name = name_of(change);
-            self.attempts.contains_key(&name) || self.find_unchanged(change).is_some()
-        });
-
-        let outcomes = plan.moves().iter().map(|change| self.outcome(change));
-        let outcomes = outcomes.collect();
-        self.execution(plan, self.view.clone(), outcomes)
     }
 
     fn comparison(&mut self, options: &ExecuteOptions) -> (Comparison, watch::Receiver<Findings>) {
@@ -359,148 +303,8 @@ impl<'a> Handover<'a> {
         partition.filter(|found| found.replicas == change.original && !found.reassigning)
     }
 
-    /// Chooses the successors of the present sweep, and records the obstacles of the others.
-    fn find_open(&mut self, options: &ExecuteOptions) -> Open {
-        let now = Instant::now();
-        let cluster = &self.view.cluster;
-        let awaits_lookups = !self.findings.is_complete && now < self.deadline.end_of_lookups;
-        let is_awaited = |obstacle: Obstacle| {
-            let wait = match obstacle {
-                Obstacle::NotInSync(_) | Obstacle::Faulty(..) => options.wait,
-                _ if obstacle.is_overridable() => options.leader_wait.unwrap_or(LEADER_WAIT),
-                _ => Duration::ZERO,
-            };
-            self.started.elapsed() < wait && now < self.deadline.end_of_pacing
-        };
-
-        let mut open = Open::default();
-        let mut obstacles = Vec::new();
-        for change in self.plan.moves() {
-            let name = name_of(change);
-            let Some(partition) = self.find_unchanged(change) else {
-                continue;
-            };
-            let mut leaders = cluster.possible_leaders(partition);
-            let from = leaders.find(|id| self.brokers.contains(id));
-            if from.is_none() || self.attempts(&name) == SWEEPS {
-                continue;
-            }
-
-            let is_urgent = self.view.needs_new_leader(partition);
-            open.is_urgent |= is_urgent;
-
-            let successors = &self.findings.successors;
-            let to = match successors.choose(cluster, &change.topic, partition) {
-                Successor::Uncompared(_) if awaits_lookups && !self.may_skip_lookups(is_urgent) => {
-                    None
-                }
-                Successor::Fit(id) | Successor::Uncompared(id) => Some(id),
-                Successor::None(obstacle) => {
-                    obstacles.push((name.clone(), Outcome::Skipped(obstacle)));
-                    if !is_awaited(obstacle) {
-                        continue;
-                    }
-                    None
-                }
-            };
-            match to {
-                Some(_) => open.ready.push(LeaderChange { name, from, to }),
-                None => open.waiting.push(LeaderChange { name, from, to }),
-            }
-        }
-        self.outcomes.extend(obstacles);
-
-        let sweeps = open.ready.iter().map(|change| self.attempts(&change.name));
-        let sweep = sweeps.min().unwrap_or_default();
-        let is_later = |change: &mut LeaderChange| self.attempts(&change.name) > sweep;
-        open.waiting.extend(open.ready.extract_if(.., is_later));
-        open
-    }
-
-    /// Only a harmful setting may prolong the outage of a partition whose leader does not work.
-    fn may_skip_lookups(&self, is_urgent: bool) -> bool {
-        is_urgent && self.findings.has_settings
-    }
-
     fn attempts(&self, name: &TopicPartition) -> usize {
         self.attempts.get(name).copied().unwrap_or_default()
-    }
-
-    fn describe_wait(&self, waiting: &[LeaderChange]) -> Event {
-        let obstacle = waiting
-            .iter()
-            .find_map(|change| match self.outcomes.get(&change.name) {
-                Some(Outcome::Skipped(obstacle)) => Some(*obstacle),
-                _ => None,
-            });
-        match obstacle {
-            Some(obstacle) => Event::Held {
-                partitions: waiting.len(),
-                obstacle,
-            },
-            None => Event::Comparing {
-                replicas: waiting.len(),
-            },
-        }
-    }
-
-    fn outcome(&self, change: &Move) -> Outcome {
-        let name = name_of(change);
-        if let Some(outcome) = self.lists.failure(&name) {
-            return outcome;
-        }
-
-        let Some(partition) = find(&self.view.cluster, &name) else {
-            return Outcome::Skipped(Obstacle::TopicDeleted);
-        };
-        match self.outcomes.get(&name) {
-            _ if self.handed_over.contains(&name) && self.attempts(&name) > 0 => Outcome::Changed,
-            _ if self.handed_over.contains(&name) => Outcome::NotNeeded,
-            _ if partition.is_offline() => Outcome::Skipped(Obstacle::Offline),
-            Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_) | Outcome::Pending)) => {
-                known.clone()
-            }
-            Some(_) => Outcome::Unknown,
-            None => Outcome::Pending,
-        }
-    }
-
-    /// Describes the new leaders in `view` that have not passed a whole comparison.
-    fn find_unverified(&self, view: &View) -> Vec<Unverified> {
-        let elected = self.plan.moves().iter().filter_map(|change| {
-            let leader = view.cluster.partition(&change.topic, change.partition)?.leader?;
-            (!self.brokers.contains(&leader)).then(|| (change.id(), leader))
-        });
-        let is_own = |(id, _): &(_, BrokerId)| {
-            self.attempts.is_empty() || self.attempts.contains_key(&topic_partition(id))
-        };
-        self.findings.describe_uncompared(elected.filter(is_own))
-    }
-
-    fn execution(&self, plan: Plan, mut view: View, outcomes: Vec<Outcome>) -> Execution {
-        let uncompared = self.find_unverified(&view);
-        view.unverified.extend(uncompared);
-
-        let mut followers = self.findings.results.clone();
-        followers.retain(|result| !result.unfit.is_empty());
-
-        let mut admissions = followers.clone();
-        admissions.retain(|result| {
-            let id = result.broker;
-            let mut obstacles = [Obstacle::Gap(id), Obstacle::NotAdmitted(id)].into_iter();
-            obstacles.any(|obstacle| outcomes.contains(&Outcome::Skipped(obstacle)))
-        });
-
-        Execution {
-            plan,
-            before: self.before.clone(),
-            after: view.cluster.clone(),
-            outcomes,
-            view,
-            lagging_leaders: BTreeSet::new(),
-            admissions,
-            followers,
-        }
     }
 }
 

@@ -76,7 +76,8 @@ impl Findings {
             items.extend_from_slice(missing.unwrap_or_default());
 
             if count > 0 && missing.is_none_or(<[_]>::is_empty) {
-                let subject = format!("that broker {broker} keeps the records of its new partitions");
+                let subject =
+                    format!("that broker {broker} keeps the records of its new partitions");
                 let reason = format!(
                     "{count} of them were not compared in time, and it took them over as it would \
                      have in Kafka's shutdown"

@@ -45,7 +45,10 @@ impl<'a> Lists<'a> {
         let stored = stored.filter(|plan| plan.verify_cluster(cluster).is_ok());
 
         let mut changed = BTreeMap::new();
-        for (id, order) in stored.iter().flat_map(|plan| plan.temporary_orders(cluster)) {
+        for (id, order) in stored
+            .iter()
+            .flat_map(|plan| plan.temporary_orders(cluster))
+        {
             let state = State::Set(Outcome::Unknown);
             changed.insert(topic_partition(&id), Change { order, state });
         }

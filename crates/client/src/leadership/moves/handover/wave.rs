@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_plan::{Cluster, TemporaryOrder};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Handover, Open};
+use super::Handover;
+use super::open::Open;
 use crate::leadership::moves::find;
 use crate::leadership::moves::paced::Pacer;
 use crate::leadership::pacing::{Activity, LeaderChange};

@@ -107,8 +107,8 @@ impl Executor<'_> {
         options: &ExecuteOptions,
         repairs: Vec<Move>,
     ) -> Result<(), LeadershipError> {
-        let previous = self.previous_plan()?;
-        let Some(drain) = &mut self.drain else {
+        let previous = self.drain.as_ref().map(|_| self.previous_plan());
+        let Some((drain, previous)) = self.drain.as_mut().zip(previous.transpose()?) else {
             return Ok(());
         };
 

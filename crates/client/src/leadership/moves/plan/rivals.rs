@@ -81,7 +81,11 @@ impl Executor<'_> {
             before != now && !is_own
         };
         let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
-        if !is_drain || !self.plan.moves().iter().any(has_foreign_order) {
+
+        // The stop of another host changes no list.
+        let may_have_rival =
+            self.plan.is_handover() || self.plan.moves().iter().any(has_foreign_order);
+        if !is_drain || !may_have_rival {
             return false;
         }
 

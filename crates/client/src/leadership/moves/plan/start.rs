@@ -59,11 +59,16 @@ impl Executor<'_> {
         let policy = terms.policy.clone();
         Box::pin(self.wait_for_replicas(options.wait, policy.as_ref(), notify)).await?;
 
+        // After a handover, other hosts may still be restarting.
+        let mut recovery_wait = options.recovery_wait;
+        if self.plan.is_handover() {
+            recovery_wait = recovery_wait.max(options.wait);
+        }
         let health = HealthCheck {
             baseline: self.view.clone(),
             ignored: self.drained(),
             strict: options.strict,
-            recovery_wait: options.recovery_wait,
+            recovery_wait,
         };
         let wait = options.leader_wait.unwrap_or(LEADER_WAIT);
         let mut gate = Gate::new(Some(health), Some(wait));
