@@ -75,7 +75,7 @@ pub(crate) fn preferred_after_a_restart(context: &mut Context) {
         dry run of the preferred election, nothing was changed: 2 would be elected, 0 not needed, 0 would fail
         --- errors
         note: each round of elections can stall writes for over 1000 ms; with replica.fetch.backoff.ms=50 on all brokers, applications barely notice
-        The paced elections would take about 2 s, apart from the admission of a new leader.
+        The paced elections would take about 2 s, apart from any trial of a new leader.
         --- exit status 0
     "#]].assert_eq(&planned.shown());
     let elected = klamm_on(cluster, all);

@@ -1,13 +1,13 @@
 //! `klamm drain`: moves leadership off brokers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
 use klamm_client::leadership::{Drain, DrainDeadline, Execution};
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cluster, Plan, View, drained_by_order};
+use klamm_plan::{View, drained_by_order};
 
 use crate::connect::Target;
 use crate::engines::leadership::{
@@ -21,7 +21,7 @@ use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
-use crate::ui::table::{named_brokers, plural};
+use crate::ui::table::named_brokers;
 
 const MIN_DEADLINE: Duration = Duration::from_secs(1);
 
@@ -109,10 +109,10 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
         let (mut drain, scope) = select(admin, view).await?;
         let plan = reading(admin, out, drain.plan(admin, view, stored, options)).await;
         let plan = plan.map_err(plan_problem)?;
-        warn_about_refills(&view.cluster, &plan, stored, out);
         Ok(Planned {
             scope: Some(scope),
             drain: Some(drain),
+            last_resorts: drained_by_order(&view.cluster, stored),
             ..plan.into()
         })
     })
@@ -193,7 +193,7 @@ fn without_refused(args: &DrainArgs, execution: &Execution) -> Option<Vec<String
     }
 
     let comment = format!(
-        "# alternative: to drain before that repair, choose other successors; a failover can then \
+        "# alternative: to drain before that repair, choose other leaders; a failover can then \
          still elect {}",
         named_brokers(&refused)
     );
@@ -224,22 +224,4 @@ fn flags(name: &str, values: impl IntoIterator<Item: ToString>) -> impl Iterator
     values
         .into_iter()
         .map(move |value| flag(name, &value.to_string()))
-}
-
-/// Warns if `plan` has to give leadership back to a broker that appears to be drained.
-fn warn_about_refills(cluster: &Cluster, plan: &Plan, stored: Option<&Plan>, out: &Output) {
-    let (before, after) = (
-        cluster.leader_counts(),
-        plan.forecast(cluster).leader_counts(),
-    );
-    for id in drained_by_order(cluster, stored) {
-        let count = |counts: &BTreeMap<_, usize>| counts.get(&id).copied().unwrap_or(0);
-        if let gained @ 1.. = count(&after).saturating_sub(count(&before)) {
-            out.warn(&format!(
-                "broker {id} is rarely a preferred leader, as if drained, but takes over {} for \
-                 lack of a better replica",
-                plural(gained, "partition")
-            ));
-        }
-    }
 }

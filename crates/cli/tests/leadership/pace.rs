@@ -146,7 +146,7 @@ async fn idle_partitions_wait_for_no_backoff() {
     // A log that the broker has not created yet counts as written.
     eventually("an expected time of seconds", async || {
         let dry_run = klamm(&f.line("drain 1 --dry-run")).await;
-        let is_quick = dry_run.stderr.contains(" s, apart from the admission");
+        let is_quick = dry_run.stderr.contains(" s, apart from any trial");
         is_quick.then_some(()).ok_or(dry_run.stderr)
     })
     .await;

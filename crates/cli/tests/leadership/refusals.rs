@@ -51,7 +51,7 @@ async fn refusal_prints_the_repair_and_then_the_override() {
             # 1. drain broker 2, because Kafka's rebalancer can elect it
             klamm drain 2 --no-pace --bootstrap-server SERVERS
             # 2. correct the setting on broker 2, and restart it if its file has changed
-            # 3. list its incomplete replicas
+            # 3. list its replicas that have a gap
             klamm check --gaps 2 --bootstrap-server SERVERS
             # 4. if this check passes, stop broker 2, and move any listed replicas out of its log.dirs
             klamm check --stop 2 --bootstrap-server SERVERS
@@ -67,6 +67,24 @@ async fn refusal_prints_the_repair_and_then_the_override() {
     f.run(&format!("drain 1 {}", printed_override(&refusal)))
         .await;
     assert_eq!(f.counts().await, [0, 2, 1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn drain_warns_of_a_drained_successor_only_if_it_takes_over() {
+    let warning = "as if drained, but takes over 1 partition";
+    let f = Fixture::with_differing_successor("log.retention.ms", "3600000").await;
+    f.run("drain 2").await;
+
+    let preview = klamm(&f.line("drain 1 --dry-run")).await;
+    let refusal = f.expect_refusal("drain 1").await;
+    for finished in [preview, refusal] {
+        assert!(!finished.stderr.contains(warning), "{finished}");
+    }
+
+    for flags in ["--dry-run", ""] {
+        let accepting = format!("drain 1 --expect log.retention.ms {flags}");
+        f.expect(&accepting, 0, warning).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -199,7 +199,7 @@ impl RollPlan {
         }
 
         if let Some(id) = self.awaiting_copy().find(|id| !step.contains(id)) {
-            let reason = format!("a failover could elect the incomplete replicas of broker {id}");
+            let reason = format!("a failover could elect broker {id}, which may lack records");
             return Some((id, reason));
         }
 

@@ -133,7 +133,7 @@ impl Report<'_> {
     fn table(&self, look: Look) -> String {
         let mut result = match self.gaps.len() {
             0 if self.ok => return closing(NO_GAP, Style::Good, look),
-            count => plural(count, "incomplete replica"),
+            count => format!("{} with a gap", plural(count, "replica")),
         };
         if !self.unverified.is_empty() {
             result += " found; others are not verified";

@@ -322,7 +322,7 @@ pub(crate) fn summary(report: &Report, look: Look) -> String {
     if skipped > 0 {
         let _ = write!(
             text,
-            ", {skipped} skipped (preferred replica down, out of sync or incomplete)"
+            ", {skipped} skipped (preferred replica down, out of sync or with a gap)"
         );
     }
     if report.interrupted {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use klamm_client::leadership::{Admission, Execution, Outcome};
 use klamm_plan::advice::ReassignmentTraces;
-use klamm_plan::{BrokerId, Cluster, Obstacle, Operation, Plan, View};
+use klamm_plan::{BrokerId, Cluster, Move, Obstacle, Operation, Plan, View};
 
 use super::store::Store;
 use crate::connect::add_fallback_server;
@@ -180,6 +180,34 @@ pub(super) fn warn_about_refills(
                 "broker {id} appears drained, but this balance makes it the leader of {}. If it \
                  must stay drained, balance with --exclude-broker {id}",
                 plural(count, "partition")
+            ));
+        }
+    }
+}
+
+/// Warns of each of the `drained` brokers to which a drain, or its forecast, has given leadership.
+pub(super) fn warn_about_last_resorts(
+    drained: &BTreeSet<BrokerId>,
+    execution: &Execution,
+    out: &Output,
+) {
+    let leader = |cluster: &Cluster, change: &Move| {
+        let partition = cluster.partition(&change.topic, change.partition)?;
+        partition.leader
+    };
+
+    for &id in drained {
+        let moves = execution.plan.moves().iter();
+        let gained = moves
+            .filter(|change| leader(&execution.before, change) != Some(id))
+            .filter(|change| leader(&execution.after, change) == Some(id))
+            .count();
+
+        if gained > 0 {
+            out.warn(&format!(
+                "broker {id} is rarely a preferred leader, as if drained, but takes over {} for \
+                 lack of a better replica",
+                plural(gained, "partition")
             ));
         }
     }

@@ -63,7 +63,7 @@ pub(crate) async fn show_paced_time(
     let time = Pacing::estimate(admin, view, before, after).await;
     if !time.is_zero() {
         out.talk(&format!(
-            "The paced elections would take {}, apart from the admission of a new leader.",
+            "The paced elections would take {}, apart from any trial of a new leader.",
             approximate(time)
         ));
     }

@@ -238,17 +238,17 @@ impl<'a> Procedure<'a> {
         let (comment, listing) = match self.fault {
             Fault::Limits => return vec![correction],
             Fault::Retention | Fault::Gaps(_) => (
-                "list its incomplete replicas",
+                "list its replicas that have a gap",
                 command::for_all_topics(&format!("check --gaps {broker}")),
             ),
             Fault::CleanupPolicy => (
-                "list its replicas: each one that another broker leads may be incomplete, unless \
+                "list its replicas: each one that another broker leads may lack records, unless \
                  its topic sets its own cleanup policy and retention",
                 command::for_all_topics(&format!("leaders --partitions --broker {broker}")),
             ),
             Fault::Compacted(replicas) => {
                 let names: Vec<_> = replicas.iter().map(ToString::to_string).collect();
-                let list = format!("#    incomplete on broker {broker}: {}", names.join(" "));
+                let list = format!("#    copy again on broker {broker}: {}", names.join(" "));
                 ("note the replicas that it may have compacted", list)
             }
         };

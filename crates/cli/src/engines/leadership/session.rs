@@ -17,7 +17,8 @@ use klamm_plan::{BrokerId, Cluster, Operation, Plan, State, Unverified, View, dr
 use super::args::{CommonArgs, ExecutionArgs};
 use super::maintenance::{
     leaves_only_immovable, require_kept_drains, show_new_balance, show_next_commands,
-    show_stop_check, show_undo, verify_restore, warn_about_reassignment, warn_about_refills,
+    show_stop_check, show_undo, verify_restore, warn_about_last_resorts, warn_about_reassignment,
+    warn_about_refills,
 };
 use super::render::Report;
 use super::restore::{plan_restore, report_no_drain};
@@ -68,6 +69,8 @@ pub(crate) struct Planned {
     pub(crate) view: Option<View>,
     /// The brokers that a new balance regards as drained.
     pub(crate) drained: Option<BTreeSet<BrokerId>>,
+    /// The brokers that a new drain regards as drained, and elects only for lack of another.
+    pub(crate) last_resorts: BTreeSet<BrokerId>,
 }
 
 impl From<Plan> for Planned {
@@ -79,6 +82,7 @@ impl From<Plan> for Planned {
             weights: None,
             view: None,
             drained: None,
+            last_resorts: BTreeSet::new(),
         }
     }
 }
@@ -101,6 +105,8 @@ pub(crate) struct Session<'a> {
     weights: Option<Weights>,
     /// The brokers that appear drained, if a balance is being applied.
     drained: BTreeSet<BrokerId>,
+    /// See [`Planned::last_resorts`].
+    last_resorts: BTreeSet<BrokerId>,
     /// The missing evidence that the user has already been warned about.
     warned: Vec<Unverified>,
     alternative: Option<Alternative<'a>>,
@@ -128,6 +134,7 @@ impl<'a> Session<'a> {
             scope: None,
             weights: None,
             drained: BTreeSet::new(),
+            last_resorts: BTreeSet::new(),
             warned: Vec::new(),
             alternative: None,
             out,
@@ -209,6 +216,7 @@ impl<'a> Session<'a> {
                     .into();
                 self.scope = planned.scope;
                 self.weights = planned.weights;
+                self.last_resorts = planned.last_resorts;
                 let view = planned.view.unwrap_or(view);
                 if *planned.plan.operation() == Operation::Balance
                     && self.source != Source::Reversed
@@ -409,6 +417,7 @@ impl<'a> Session<'a> {
 
     /// Prints what the operator should know before accepting `forecast`.
     fn advise(&self, forecast: &Execution) {
+        warn_about_last_resorts(&self.last_resorts, forecast, self.out);
         warn_about_unfit(forecast, self.out);
         warn_about_preview(&forecast.admissions, self.out);
         warn_about_lag(&forecast.lagging_leaders, self.out);
@@ -523,6 +532,7 @@ impl<'a> Session<'a> {
         missing.retain(|new| self.warned.iter().all(|old| old.subject != new.subject));
         unverified::warn(&missing, self.out);
         warn_about_lag(&execution.lagging_leaders, self.out);
+        warn_about_last_resorts(&self.last_resorts, execution, self.out);
         warn_about_unfit(execution, self.out);
         note_untested(&execution.admissions, self.out);
         // A plan file does not record which topics its drain selected.

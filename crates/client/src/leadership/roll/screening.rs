@@ -102,7 +102,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             found.dedup_by_key(|gap| replica(gap));
             self.roll.gaps = found;
 
-            let what = format!("incomplete successors block node {node}, and possibly later ones");
+            let what = format!("gaps keep node {node} from stopping, and possibly later ones");
             return Err(self.stop_for_gaps(node, &what));
         }
 

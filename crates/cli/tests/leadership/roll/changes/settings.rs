@@ -146,7 +146,7 @@ async fn reverted_compaction_needs_a_confirmed_copy() {
     for _ in 0..2 {
         let (code, text, _) = c.roll(&admin, &line, Change::None, 1).await;
         assert_eq!((code, led().await), (Some(1), 0), "{text}");
-        assert!(text.contains("incomplete on broker 1: t-0\n"), "{text}");
+        assert!(text.contains("copy again on broker 1: t-0\n"), "{text}");
         assert!(text.contains("add --recopied 1"), "{text}");
         line = text
             .lines()
