@@ -267,10 +267,17 @@ impl Admission {
             }
             _ => format!("run 'klamm check --gaps {broker}' for the repair"),
         };
-        format!(
-            "{}. These replicas go last in their lists; {next}",
+
+        // The command may list other gaps of this broker too, and two counts would contradict.
+        let evidence = if self.step.is_none() && !self.gaps.is_empty() {
+            format!(
+                "broker {broker} has deleted records of some partitions; as their leader, it would \
+                 delete them on the other replicas too"
+            )
+        } else {
             self.describe_unfit()
-        )
+        };
+        format!("{evidence}. These replicas go last in their lists; {next}")
     }
 
     /// Describes why the broker has [unfit](Self::unfit) replicas.

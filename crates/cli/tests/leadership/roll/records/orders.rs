@@ -33,3 +33,19 @@ async fn refused_restore_keeps_the_drain() {
         assert_eq!(partition.replicas.last(), Some(&BrokerId(2)), "{topic}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn command_lists_one_set_of_gaps() {
+    let mut case = Case::new("balance --topic t --dry-run", true).await;
+    case.set_retention(7).await;
+
+    // Broker 2 is the only successor in `t-0`, and can go last in `t-1`.
+    case.f.reassign(1, &[1, 2, 3]).await;
+
+    for (command, status) in [(case.command, 0), (PLAIN_ROLL, 1)] {
+        case.command = command;
+        let finished = case.keep("", status, "go last in their lists").await;
+        let sets = finished.stderr.matches("of its partitions (t-").count();
+        assert_eq!(sets, 1, "{finished}");
+    }
+}
