@@ -255,6 +255,8 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
              that no running replica has.
                klamm recover
           Then check again. See "Offline partitions" in docs/guides/incidents.md.
+          These steps omit your --topic, because the start of a damaged broker can delete records in all of
+          its offline partitions.
         4 partitions would be recovered
     "#]].assert_eq(&without_journal(&f.run(&format!("{RECOVER} --dry-run")).await));
     let elect = "elect --election-type unclean --all-topic-partitions --dry-run";
@@ -266,6 +268,7 @@ async fn unclean_recovery_elects_the_most_recent_log_and_restores_the_replica_or
 
     for (flags, status, text) in [
         ("", 1, "repeat this command with --yes"),
+        ("", 1, "These steps omit your --topic"),
         (
             "--yes --partition 4",
             1,

@@ -16,6 +16,9 @@ const MAX_NAMED: usize = 10;
 const UNPLANNED_ADVICE: &str = "next step: if a broker has just crashed, repeat this command once \
     the controller has fenced it, usually within 20 s; otherwise run 'klamm check'";
 
+const WIDER_STEPS: &str = "These steps omit your --topic, because the start of a damaged broker \
+    can delete records in all of its offline partitions.";
+
 /// Renders the report for standard output.
 pub(super) fn results(report: &Report, format: Format, look: Look) -> String {
     match format {
@@ -58,7 +61,12 @@ pub(super) fn summary(report: &Report, look: Look) -> String {
             text += &format!("    and {more} more; --output json lists all\n");
         }
     }
-    text.extend(report.steps.render(look));
+    if let Some(steps) = report.steps.render(look) {
+        text += &steps;
+        if report.has_selection {
+            text += &wrapped(WIDER_STEPS, "  ", look.width);
+        }
+    }
     if !report.unplanned.is_empty() {
         let names = abridged(report.unplanned.clone());
         text += &closing(

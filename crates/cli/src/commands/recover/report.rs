@@ -29,6 +29,9 @@ pub(super) struct Report {
     /// The order in which to start the stopped brokers, as `check` gives it.
     #[serde(skip)]
     pub(super) steps: StepList,
+    /// Whether the command has `--topic`, which the commands of the steps omit.
+    #[serde(skip)]
+    pub(super) has_selection: bool,
 }
 
 #[derive(Serialize)]
@@ -158,6 +161,7 @@ impl Report {
             interrupted: false,
             partitions,
             steps,
+            has_selection: !args.topic.is_empty(),
             unplanned: Vec::from_iter(
                 unplanned
                     .iter()
