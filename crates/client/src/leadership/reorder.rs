@@ -3,6 +3,9 @@
 //! A list overwrites whatever another tool has changed since the read. With
 //! AlterPartitionReassignments version 1, it at least cannot change the replication factor. A
 //! broker that fails between the read and the request can still be elected, and the run then fails.
+//!
+//! A broker repeats a forwarded request by itself, so a list is sent again only if the controller
+//! has rejected it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

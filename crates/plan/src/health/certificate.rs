@@ -1,4 +1,7 @@
 //! Decides when the renewal of a broker's certificate is overdue.
+//!
+//! A certificate that is valid for 90 days gets 9 days of notice, and one that is valid for a day
+//! gets 2.4 hours. One that the broker replaces before then is never reported.
 
 use std::time::Duration;
 

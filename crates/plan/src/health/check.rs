@@ -106,7 +106,8 @@ pub enum FindingKind {
     UnreplicatedTopic,
     /// An in-sync follower keeps trailing the others, which delays writes with `acks=all`.
     SlowFollower,
-    /// A broker leads no replicated partition, although it could relieve another leader.
+    /// A broker leads no replicated partition, although it is an in-sync follower of one that leads
+    /// at least two more partitions.
     IdleBroker,
     /// A broker leads far more partitions than one of its in-sync followers.
     LeaderImbalance,

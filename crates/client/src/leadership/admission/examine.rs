@@ -22,6 +22,9 @@
 //!
 //! Without either proof, the first partition returns to its previous leader, and is the second one
 //! if it is steady there. If Kafka rejects that reorder, the broker is untested.
+//!
+//! With steady producers, a trial takes about one `replica.fetch.backoff.ms`. Light traffic adds
+//! about 30 s, and two leader changes.
 
 use klamm_plan::policy::Rules;
 use klamm_plan::{DrainReason, Plan, View};

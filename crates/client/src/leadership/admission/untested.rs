@@ -22,6 +22,7 @@ pub(super) enum Untested {
     Unreachable,
     /// It does not support ListOffsets for a replica.
     Unsupported,
+    /// No partition has an in-sync follower, its min ISR, and no running reassignment.
     NoPartition,
     /// A healthy follower could back off for as long as a trial may last.
     LongBackoff,

@@ -10,7 +10,8 @@
 //!    would have no majority, or DescribeQuorum is denied and a stopping node may be a controller.
 //! 2. An affected partition would be offline or under its min ISR.
 //! 3. A needed broker is faulty, or rejects requests for a partition in whose ISR it is. A TLS
-//!    fault does not count if all stopping nodes have one too.
+//!    fault does not count if all stopping nodes have one too. One rejected partition can keep the
+//!    broker from taking over others, so an excluded topic counts.
 //! 4. A stopping broker is hung as the leader of at least two stalled links, and leads a partition
 //!    with another in-sync replica.
 //! 5. The metadata came only from stale brokers.

@@ -4,6 +4,10 @@
 //! leader must change. A drained broker takes over only from an excluded or
 //! faulty leader that has no other in-sync replica.
 //!
+//! Otherwise, one that lags or may not lead yet keeps its place. If its partition has any load, a
+//! weighted balance then makes only the required moves. So it does if that broker is down, unless
+//! the broker is excluded.
+//!
 //! Metadata omits the rack of a broker that is down. While one is, it therefore suffices that one
 //! of several preferred racks has a live broker.
 
