@@ -191,7 +191,8 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
             balance.plan
         };
         if !balance.kept_drains.is_empty() {
-            let lacking = &cluster.drained_below_share() | &selected.demoted_in_topics();
+            let mut lacking = cluster.drained_below_share();
+            lacking.extend(selected.demoted_in_topics().into_keys());
             let kept = &balance.kept_drains & &lacking;
             warn_about_kept_drains(&kept, cluster, out);
         }

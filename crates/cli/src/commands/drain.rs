@@ -23,7 +23,8 @@ use crate::ui::patterns::TopicArg;
 use crate::ui::progress::reading;
 use crate::ui::table::named_brokers;
 
-const MIN_DEADLINE: Duration = Duration::from_secs(1);
+/// No leader moves in the first three seconds.
+const MIN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Move leadership off brokers, for example before a restart.
 ///

@@ -35,6 +35,7 @@ pub(crate) fn restore_commands(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) 
     let saved: Vec<_> = files()
         .list(cluster)
         .into_iter()
+        .filter(|(_, plan)| !plan.is_handover())
         .map(|(_, plan)| plan.drained())
         .filter(|drained| !drained.is_disjoint(brokers))
         .collect();

@@ -150,7 +150,8 @@ pub fn plan_balance(
 
     // If the other topics made up for a partial demotion, its restore would overload the broker.
     let mut drained = drained_unless_busy(cluster, weights.as_ref(), options);
-    drained.extend(&cluster.demoted_in_topics() - &options.excluded);
+    let demoted = cluster.demoted_in_topics().into_keys();
+    drained.extend(demoted.filter(|id| !options.excluded.contains(id)));
     let mut kept_drains = drained.clone();
 
     // A busy broker needs no restore, but may still have been refused.

@@ -15,6 +15,7 @@
 //! | `drain_reasons` | `failed_trial` or `failed_check` for each such broker, by id |
 //! | `demoted_brokers` | By id: the harmful `settings`, and whether the broker is `drained` too |
 //! | `topics` | The topics that a drain covers, each with its number of partitions at that time |
+//! | `demoted_topics` | Those in which another host had already put its broker last |
 //! | `unselected_leaders` | How many partitions of its topics a drain has left to its brokers |
 //!
 //! Only a roll writes `needs_trial` and `drain_reasons`. In a plan file, they and `demoted_brokers`
@@ -87,6 +88,8 @@ struct Document {
     deadline: bool,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     topics: Scope,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    demoted_topics: BTreeSet<String>,
     state: State,
     partitions: Vec<Entry>,
 }
@@ -143,6 +146,7 @@ impl Plan {
             inferred: self.is_inferred,
             deadline: self.is_handover,
             topics: self.topics.clone(),
+            demoted_topics: self.demoted_topics.clone(),
             unselected_leaders: self.unselected_leaders,
             state: self.state,
             partitions: self
@@ -245,6 +249,7 @@ impl Document {
             is_inferred: self.inferred,
             is_handover: self.deadline,
             topics: self.topics,
+            demoted_topics: self.demoted_topics,
             unselected_leaders: self.unselected_leaders,
             yielded,
             unfit: Unfit::default(),

@@ -255,6 +255,18 @@ impl Plan {
         }
     }
 
+    /// Whether this plan has only handed partitions over, and its brokers lead them all again.
+    pub(crate) fn is_handed_back(&self, cluster: &Cluster) -> bool {
+        let is_back = |change: &Move| {
+            let partition = change.with_same_replicas(cluster);
+            change.is_handover
+                && partition.is_some_and(|found| {
+                    found.is_led_by_preferred() && self.drains(found.replicas[0])
+                })
+        };
+        !self.moves.is_empty() && self.refusals.is_empty() && self.moves.iter().all(is_back)
+    }
+
     /// Iterates over the moves that change a replica list until their restore.
     pub(crate) fn reorderings(&self) -> impl Iterator<Item = &Move> {
         self.moves.iter().filter(|change| !change.is_handover)

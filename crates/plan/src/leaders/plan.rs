@@ -36,6 +36,8 @@ pub struct Plan {
     pub(crate) is_handover: bool,
     /// The topics that a drain covers, even if it has no move there.
     pub(crate) topics: Scope,
+    /// See [`Self::note_demoted_topics`].
+    pub(crate) demoted_topics: BTreeSet<String>,
     /// The number of partitions of a drain's topics that still prefer its brokers, because it has
     /// not selected them.
     pub(crate) unselected_leaders: usize,
@@ -191,6 +193,7 @@ impl Plan {
             is_inferred: false,
             is_handover: false,
             topics: Scope::new(),
+            demoted_topics: BTreeSet::new(),
             unselected_leaders: 0,
             yielded: BTreeSet::new(),
             unfit: Unfit::default(),

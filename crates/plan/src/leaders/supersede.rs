@@ -57,6 +57,7 @@ impl Plan {
         for (topic, &count) in &previous.topics {
             self.topics.entry(topic.clone()).or_insert(count);
         }
+        self.note_demoted_topics(previous.demoted_topics.clone());
         self.slow_followers.extend(&previous.slow_followers);
         self.state = State::Applying;
         Ok(())

@@ -2,7 +2,8 @@
 
 use klamm_plan::policy::{Evidence, Overrides};
 use klamm_plan::{
-    BrokerId, Cluster, DrainReason, Plan, Refusal, Refusals, State, Step, drain, plan_balance,
+    BrokerId, Cluster, DrainReason, Partition, Plan, Refusal, Refusals, State, Step, Topic, drain,
+    plan_balance,
 };
 
 use crate::balance::{fail_over, ring};
@@ -266,10 +267,11 @@ fn count_preferred(cluster: &Cluster) -> [usize; 3] {
 #[test]
 fn restore_of_a_drain_after_a_partial_demotion_ends_both() {
     let (demoted, mut demotion) = partly_demoted();
-    assert_eq!(demoted.demoted_in_topics(), ids(&[2]));
+    let topics = demoted.demoted_in_topics().remove(&REFUSED).unwrap();
 
     let mut own = drain(&demoted, &ids(&[2]), &[].into(), None).unwrap();
     own.refusals_mut().record(REFUSED, &harmful_setting());
+    own.note_demoted_topics(topics);
     let mut repaired = apply(&mut own, &demoted);
     repaired.unfit = Default::default();
 
@@ -298,4 +300,39 @@ fn balance_does_not_make_up_for_a_partial_demotion() {
         [8, 8, 8]
     );
     assert_eq!(count_preferred(&restore(&mut demotion, &repaired))[1], 8);
+}
+
+/// Broker 2 leads little, as after a weighted balance, and is last in six topics of one partition.
+fn with_small_topics() -> Cluster {
+    let mut cluster = cluster(3, &[&[2, 1, 3], &[1, 2, 3], &[3, 2, 1]]);
+    for number in 0..6 {
+        let partition = Partition::new(0, ids(&[1, 3, 2]));
+        let topic = Topic::new(None, vec![partition]);
+        cluster
+            .topics
+            .insert(format!("small-{number}").into(), topic);
+    }
+    cluster
+}
+
+#[test]
+fn recorded_demotion_is_restored_exactly_although_its_broker_leads_little() {
+    let mut before = with_small_topics();
+    fail_over(&mut before, 2);
+    let mut own = demote(&before, REFUSED, &harmful_setting());
+    let demoted = apply(&mut own, &before);
+
+    let records = [own.clone()];
+    let mut plan = Plan::drain_to_restore(&demoted, &ids(&[2]), Some(&own), &records).unwrap();
+    assert_eq!(count_preferred(&restore(&mut plan, &demoted)), [7, 1, 1]);
+}
+
+#[test]
+fn gaps_in_small_topics_do_not_show_a_demotion() {
+    let mut cluster = with_small_topics();
+    for number in 0..6 {
+        let partition = (format!("small-{number}").into(), 0);
+        cluster.unfit.insert(partition, REFUSED, Evidence::Gap);
+    }
+    assert!(cluster.demoted_in_topics().is_empty());
 }

@@ -119,3 +119,13 @@ fn second_stop_keeps_the_partitions_of_the_first() {
     let mut both = second.handover_after(&first, &now).unwrap();
     assert_eq!(restore(&mut both, &now), even());
 }
+
+#[test]
+fn file_closes_once_an_election_has_returned_the_leaders() {
+    let (mut plan, now) = hand_over(&even());
+    plan.close_stale(&now);
+    assert_eq!(plan.drained(), ids(&[1]));
+
+    plan.close_stale(&even());
+    assert!(plan.drained().is_empty());
+}

@@ -213,6 +213,29 @@ fn harmful_broker_is_demoted_before_it_is_in_sync_and_returns_after_its_repair()
 }
 
 #[test]
+fn harmful_broker_is_also_demoted_in_the_partitions_that_return_later() {
+    let mut spec = spec(3, 2, 12);
+    spec.add_partitions(&[1], Traffic::Steady);
+
+    Site::run(0, spec, async |site| {
+        site.drain_hook(HOST).await.unwrap();
+
+        // Broker 2 stops as the last in-sync replica of its partitions with the host.
+        let defect = Some(BadChange::ShortensRetention);
+        site.world.cluster().spec.downtime = Duration::from_secs(15);
+        let crash = async {
+            sleep(Duration::from_secs(3)).await;
+            let outage = Duration::from_secs(60);
+            site.world.cluster().inject(Fault::Crash, PEER, outage);
+        };
+        tokio::join!(site.restart_broker(HOST, defect), crash);
+
+        assert!(site.restore_hook(HOST).await.is_err(), "{}", site.trace());
+        assert!(is_last_everywhere(HOST, &site.lists()), "{}", site.trace());
+    });
+}
+
+#[test]
 fn lasting_drain_in_the_file_of_the_hooks_is_restored() {
     for restarts_first in [false, true] {
         Site::run(0, spec(3, 3, 12), async |site| {

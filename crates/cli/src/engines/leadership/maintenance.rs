@@ -242,6 +242,12 @@ fn still_drained(brokers: &BTreeSet<BrokerId>) -> String {
 
 fn unrestored_brokers(plan: &Plan, cluster: &Cluster) -> BTreeSet<BrokerId> {
     match plan.operation() {
+        // The restore of a handover reorders nothing, so it leaves a partial demotion too.
+        Operation::Drain(brokers) if plan.is_handover() => {
+            let inferred = Plan::infer_drain(cluster, brokers, &[]);
+            let is_held_back = |&id: &BrokerId| inferred.iter().any(|drain| drain.holds_back(id));
+            brokers.iter().copied().filter(is_held_back).collect()
+        }
         Operation::Drain(brokers) => brokers & &cluster.drained_below_share(),
         _ => BTreeSet::new(),
     }

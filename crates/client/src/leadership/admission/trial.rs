@@ -304,7 +304,7 @@ impl Trial {
         self.leader.sample(&self.name, &self.followers).await
     }
 
-    /// Whether a running follower is in any ISR. A broker in controlled shutdown still responds, but
+    /// Whether a running follower shares any ISR. A broker in controlled shutdown still responds, but
     /// has left them all, so its absence says nothing about this leader.
     async fn is_follower_in_service(&self) -> bool {
         let Ok(cluster) = observe(&self.leader.admin, &TopicSelection::All).await else {
@@ -313,7 +313,7 @@ impl Trial {
 
         let followers = self.judge.running_followers();
         cluster.partitions().any(|(.., partition)| {
-            partition.leader.is_some() && partition.isr.iter().any(|id| followers.contains(id))
+            partition.isr.len() > 1 && partition.isr.iter().any(|id| followers.contains(id))
         })
     }
 

@@ -66,16 +66,19 @@ impl<'a> Drain<'a> {
         let planning = self.plan_with(admin, view, previous, options.policy(), refusals);
         let mut plan = planning.await?;
 
-        // The present lists are not the ones to restore if another host has demoted the broker.
-        let demoted = &self.mark(&view.cluster).demoted_in_topics() & &self.brokers;
+        // The restore must also end another host's demotion, and so needs its evidence.
+        let mut demoted = self.mark(&view.cluster).demoted_in_topics();
+        demoted.retain(|id, _| self.brokers.contains(id));
         for result in &self.followers {
-            if demoted.contains(&result.broker) {
-                // A failed trial stays in the file that has recorded it.
-                let mut evidence = result.evidence();
-                evidence.failed_trial = false;
-                if evidence != Refusal::default() {
-                    plan.refusals_mut().record(result.broker, &evidence);
-                }
+            // A failed trial stays in the file that has recorded it.
+            let mut evidence = result.evidence();
+            evidence.failed_trial = false;
+
+            if let Some(topics) = demoted.remove(&result.broker)
+                && evidence != Refusal::default()
+            {
+                plan.refusals_mut().record(result.broker, &evidence);
+                plan.note_demoted_topics(topics);
             }
         }
         Ok(plan)

@@ -20,7 +20,7 @@ mod wave;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Move, Partition, Plan, PlanError, Successors, View};
+use klamm_plan::{Cluster, Move, Partition, Plan, PlanError, Successors, Unverified, View};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -66,6 +66,8 @@ pub struct Handover<'a> {
     handed_over: BTreeSet<TopicPartition>,
     /// The result of each partition's last request, or its obstacle.
     outcomes: BTreeMap<TopicPartition, Outcome>,
+    /// The successors that have not served a new partition, each with the cause.
+    failed: BTreeMap<BrokerId, String>,
 }
 
 impl<'a> Handover<'a> {
@@ -109,6 +111,7 @@ impl<'a> Handover<'a> {
             attempts: BTreeMap::new(),
             handed_over: BTreeSet::new(),
             outcomes: BTreeMap::new(),
+            failed: BTreeMap::new(),
         })
     }
 
@@ -140,6 +143,7 @@ impl<'a> Handover<'a> {
         let put_back = Box::pin(self.put_back()).await;
         result.unwrap_or(Err(LeadershipError::DeadlinePassed))?;
         put_back?;
+        self.require_serving()?;
 
         let uncompared = self.find_unverified(&self.view);
         match self.view.unverified.iter().chain(&uncompared).next() {
@@ -197,7 +201,8 @@ impl<'a> Handover<'a> {
             let is_paced = pacer.is_paced && began < self.deadline.end_of_pacing;
             self.read(is_paced).await?;
             pacer.adapt(&self.view, began.elapsed());
-            self.findings.update(&findings.borrow_and_update());
+            self.findings.clone_from(&findings.borrow_and_update());
+            self.findings.successors.failed.extend(self.failed.keys());
 
             let open = self.find_open(options);
             if open.ready.is_empty() && open.waiting.is_empty() {
@@ -282,9 +287,30 @@ impl<'a> Handover<'a> {
             let result = self.lists.put_back(self.admin, Some(cluster)).await;
 
             if !self.lists.is_any_visible(cluster) || !poller.tick().await {
-                return Ok(result?);
+                result?;
+                break;
             }
         }
+
+        let Some(name) = self.lists.first_changed() else {
+            return Ok(());
+        };
+        let subject = format!("that {name} has its replica list back");
+        let item = Unverified::new(None, subject, "the controller has not accepted that list");
+        Err(LeadershipError::Unverified(item))
+    }
+
+    /// Fails if a successor that has not served its new partitions still leads one. It does not if it
+    /// was only stopping too.
+    fn require_serving(&self) -> Result<(), LeadershipError> {
+        for name in self.attempts.keys() {
+            let leader = find(&self.view.cluster, name).and_then(|found| found.leader);
+            if let Some((&broker, cause)) = leader.and_then(|id| self.failed.get_key_value(&id)) {
+                let cause = cause.clone();
+                return Err(LeadershipError::NotServing { broker, cause });
+            }
+        }
+        Ok(())
     }
 
     fn note_handed_over(&mut self) {

@@ -17,8 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use crate::leaders::assign::{Problem, Weights};
-use crate::leaders::share::{lists_of, share_of};
-use crate::{BalanceOptions, Cluster, Partition, Plan, State, View};
+use crate::{BalanceOptions, Cluster, Plan, State, View};
 
 /// A broker appears drained if it is last in at least this percentage of its replica lists. Even
 /// placement gives at most 50; the margin to 100 is for partitions created since the drain.
@@ -150,30 +149,6 @@ fn count_lists(
 }
 
 impl Cluster {
-    /// Returns the brokers that are last in all lists of the topics in which they have
-    /// [unfit](Self::unfit) replicas, and so lack at least one leader there. A demotion for a setting
-    /// omits the topics that have their own value, so its broker need not [stay behind](staying_behind).
-    pub fn demoted_in_topics(&self) -> BTreeSet<BrokerId> {
-        let affected: BTreeSet<_> = self
-            .unfit
-            .iter()
-            .map(|((topic, _), broker, _)| (broker, topic))
-            .collect();
-
-        let mut lacking = BTreeMap::<BrokerId, f64>::new();
-        for (broker, name) in affected {
-            let Some(topic) = self.topics.get(name) else {
-                continue;
-            };
-            let lists = || lists_of(broker, &topic.partitions);
-            if lists().all(|list: &Partition| list.replicas.last() == Some(&broker)) {
-                *lacking.entry(broker).or_default() += share_of(lists());
-            }
-        }
-        lacking.retain(|_, share| *share >= 1.0);
-        lacking.into_keys().collect()
-    }
-
     /// Returns the brokers that [appear to be drained](drained_by_order), and that a balance would
     /// give leadership once they are in sync. With few partitions, a broker can lead none without a
     /// drain.

@@ -10,10 +10,56 @@ use klamm_protocol::BrokerId;
 
 use super::inference::{MIN_LISTS, drained_among, staying_behind, staying_behind_before};
 use crate::leaders::share::{Offer, choose, lists_of, prefers, scope_of, share_of};
-use crate::{Cluster, Move, Operation, Partition, Plan, PlanError, State};
+use crate::{Cluster, Move, Operation, Plan, PlanError, State, Topic};
 
 /// A broker that lacks this percentage of its share is not merely last in a small topic by chance.
 const LACKING_PERCENT: usize = 20;
+
+/// The topics of which a restore gives its broker a share.
+#[derive(Clone, Copy)]
+enum Covered<'a> {
+    All,
+    /// Those in which it is last in every list, unless that may be chance.
+    Demoted,
+    /// Those of these in which it is last in every list.
+    Topics(&'a BTreeSet<String>),
+}
+
+impl Cluster {
+    /// Returns the brokers that a demotion has put last in some topics, each with those topics. A
+    /// demotion for a setting omits the topics that have their own value, so its broker need not
+    /// [stay behind](staying_behind).
+    ///
+    /// Such a broker has [unfit](Self::unfit) replicas there, and is last in every list. That costs it
+    /// a whole leader in one topic, and its restore would return some.
+    pub fn demoted_in_topics(&self) -> BTreeMap<BrokerId, BTreeSet<String>> {
+        let mut affected = BTreeMap::<BrokerId, BTreeSet<_>>::new();
+        for ((topic, _), broker, _) in self.unfit.iter() {
+            affected.entry(broker).or_default().insert(topic);
+        }
+
+        let mut demoted = BTreeMap::new();
+        for (broker, names) in affected {
+            let mut topics = BTreeSet::new();
+            let mut lacks_leader = false;
+            for (name, topic) in names
+                .iter()
+                .filter_map(|&name| self.topics.get_key_value(name))
+            {
+                if is_always_last(broker, topic) {
+                    topics.insert(name.to_string());
+                    lacks_leader |= share_of(lists_of(broker, &topic.partitions)) >= 1.0;
+                }
+            }
+
+            let nobody = BTreeSet::new();
+            if lacks_leader && !share_moves(self, broker, Covered::Demoted, &nobody).is_empty() {
+                demoted.insert(broker, topics);
+            }
+        }
+        demoted
+    }
+}
 
 impl Plan {
     /// Returns an applied drain of `brokers`, whose restore returns their leadership. It is
@@ -21,8 +67,8 @@ impl Plan {
     ///
     /// A broker that one of the `records` drains, as with its rack, gets the recorded positions. Any
     /// other gets its share of each topic. If it does not [appear drained](crate::drained_by_order),
-    /// that holds only for the topics in which it is last in every list. A refused broker gets its
-    /// share of those too, because another host may have demoted it there before the record. The plan
+    /// that holds only for the topics in which it is last in every list. It also gets its share of
+    /// the topics in which the record has [found it demoted](Self::note_demoted_topics). The plan
     /// has the evidence of all `records` against its brokers.
     pub fn infer_drain(
         cluster: &Cluster,
@@ -42,12 +88,13 @@ impl Plan {
             let is_recorded = recorded.as_ref().is_some_and(|moves| !moves.is_empty());
             undo(&mut restored, recorded.unwrap_or_default());
 
-            if !is_recorded || record.is_some_and(|plan| plan.refusals.contains(broker)) {
-                let appears_drained = !is_recorded && drained.contains(&broker);
-                let others = &behind - &[broker].into();
-                let moves = share_moves(&restored, broker, appears_drained, &others);
-                undo(&mut restored, moves);
-            }
+            let covered = match record.filter(|_| is_recorded) {
+                Some(plan) => Covered::Topics(&plan.demoted_topics),
+                None if drained.contains(&broker) => Covered::All,
+                None => Covered::Demoted,
+            };
+            let moves = share_moves(&restored, broker, covered, &(&behind - &[broker].into()));
+            undo(&mut restored, moves);
         }
 
         let mut moves = Vec::new();
@@ -102,18 +149,15 @@ impl Plan {
     /// Whether the restore of this drain would leave an earlier demotion of a refused broker in
     /// effect. Without evidence, the broker may only ever have followed.
     fn needs_inference(&self, cluster: &Cluster) -> bool {
-        let refused = self.refused_brokers();
-        if refused.is_empty() {
-            return false;
-        }
-        if self.reorderings().next().is_none() || self.repeats_demotion(cluster) {
-            return true;
-        }
+        let is_refused = !self.refused_brokers().is_empty();
+        let has_only_evidence = is_refused && self.reorderings().next().is_none();
+        has_only_evidence || !self.demoted_topics.is_empty() || self.repeats_demotion(cluster)
+    }
 
-        let mut restored = cluster.clone();
-        undo(&mut restored, self.moves_that_return(&refused, cluster));
-        let lacks_topics = |&id| !share_moves(&restored, id, false, &BTreeSet::new()).is_empty();
-        refused.iter().any(lacks_topics)
+    /// Records the `topics` in which this drain has found its broker
+    /// [demoted](Cluster::demoted_in_topics). Their present lists are not the ones to restore.
+    pub fn note_demoted_topics(&mut self, topics: BTreeSet<String>) {
+        self.demoted_topics.extend(topics);
     }
 
     /// Whether this plan has refused a broker that an earlier demotion had left without leaders. Its
@@ -146,6 +190,10 @@ impl Plan {
     }
 }
 
+fn is_always_last(broker: BrokerId, topic: &Topic) -> bool {
+    lists_of(broker, &topic.partitions).all(|partition| partition.replicas.last() == Some(&broker))
+}
+
 /// Gives the partitions of `moves` their original lists.
 fn undo(cluster: &mut Cluster, moves: Vec<Move>) {
     for change in moves {
@@ -159,7 +207,7 @@ fn undo(cluster: &mut Cluster, moves: Vec<Move>) {
 fn share_moves(
     cluster: &Cluster,
     broker: BrokerId,
-    appears_drained: bool,
+    covered: Covered<'_>,
     behind: &BTreeSet<BrokerId>,
 ) -> Vec<Move> {
     let share = balanced_share(cluster, broker);
@@ -178,10 +226,14 @@ fn share_moves(
         let due = share_of(lists()) - held.len() as f64;
         total_due += due;
 
-        // A demotion for a setting omits the topics that have their own value.
-        let is_last = |partition: &Partition| partition.replicas.last() == Some(&broker);
-        let is_demoted = (due >= 1.0 || is_far_below) && lists().all(is_last);
-        if due > 0.0 && (appears_drained || is_demoted) {
+        let is_covered = match covered {
+            Covered::All => true,
+            Covered::Demoted => (due >= 1.0 || is_far_below) && is_always_last(broker, topic),
+            Covered::Topics(names) => {
+                names.contains(name.as_str()) && is_always_last(broker, topic)
+            }
+        };
+        if due > 0.0 && is_covered {
             others.retain(|partition| !partition.reassigning);
             offers.push(Offer {
                 topic: name,

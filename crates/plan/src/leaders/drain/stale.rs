@@ -20,6 +20,11 @@ impl Plan {
             return Refusals::default();
         }
 
+        // An unfinished restore has yet to verify its elections.
+        if !self.is_restore() && self.is_handed_back(cluster) {
+            self.state = State::Restored;
+        }
+
         // The leaders may be those that an unfinished restore of this plan has returned.
         if self.is_restore() && self.excess(cluster).is_empty() {
             let mut unfinished = self.drained();

@@ -136,8 +136,8 @@ pub(crate) async fn find_complete(admin: &Admin, view: &View, incoming: &Incomin
     complete
 }
 
-/// Compares only the `incoming` replicas.
-async fn run_queries(
+/// Compares only the `incoming` replicas, and so leaves their doubtful gaps open.
+pub(crate) async fn run_queries(
     admin: &Admin,
     view: &View,
     incoming: &Incoming,

@@ -11,10 +11,12 @@ use klamm_plan::{PartitionId, Plan, Refusals, Successor, Successors, Unverified,
 use tokio::sync::watch;
 
 use crate::leadership::admission::followers::followers;
-use crate::leadership::admission::logs::{find_complete, read_gaps, unverified};
+use crate::leadership::admission::logs::{find_complete, read_gaps, run_queries, unverified};
 use crate::leadership::admission::{Incoming, Policy, screen_settings};
 use crate::leadership::moves::drain::excuse_intact_follower;
-use crate::leadership::{Admission, ExecuteOptions, session};
+use crate::leadership::moves::find;
+use crate::leadership::read::retention::LogReport;
+use crate::leadership::{Admission, ExecuteOptions, session, topic_partition};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// The number of partitions whose lookups end together.
@@ -49,13 +51,6 @@ impl Findings {
             has_settings: false,
             is_complete: false,
         }
-    }
-
-    /// Adopts the `latest` results, and keeps the brokers that have failed in the run.
-    pub(super) fn update(&mut self, latest: &Self) {
-        let failed = std::mem::take(&mut self.successors.failed);
-        self.clone_from(latest);
-        self.successors.failed = failed;
     }
 
     /// Says what was not compared for the `elected` replicas.
@@ -143,8 +138,26 @@ impl Comparison {
             Box::pin(self.compare_from_memory()).await;
         }
 
+        let Self {
+            admin,
+            view,
+            policy,
+            ..
+        } = &self;
+
+        let mut doubtful = Incoming::new();
         for batch in self.find_unknown().chunks(BATCH_SIZE) {
-            Box::pin(self.look_up(batch)).await;
+            let replicas = self.find_uncompared(batch);
+            for (broker, report) in Box::pin(run_queries(admin, view, &replicas, policy)).await {
+                let open = self.publish(broker, &replicas[&broker], report);
+                doubtful.entry(broker).or_default().extend(open);
+            }
+        }
+
+        // Deciding these can take lookups for all replicas of their broker.
+        for (broker, mut report) in Box::pin(read_gaps(admin, view, &doubtful, policy)).await {
+            report.doubtful_gaps.clear();
+            self.publish(broker, &doubtful[&broker], report);
         }
         self.findings
             .send_modify(|findings| findings.is_complete = true);
@@ -192,8 +205,8 @@ impl Comparison {
         unknown.cloned().collect()
     }
 
-    /// Compares the logs of a sorted `batch`.
-    async fn look_up(&self, batch: &[PartitionId]) {
+    /// Returns the replicas of a sorted `batch` that have no result yet.
+    fn find_uncompared(&self, batch: &[PartitionId]) -> Incoming {
         let mut replicas = self.followers.clone();
         for (&broker, names) in &mut replicas {
             let known = &self.findings.borrow().successors;
@@ -204,23 +217,47 @@ impl Comparison {
                     && !known.fit.contains(&(id, broker))
             });
         }
+        replicas
+    }
 
-        let reports = read_gaps(&self.admin, &self.view, &replicas, &self.policy).await;
-        self.findings.send_modify(|findings| {
-            for (broker, report) in reports {
-                let missing = unverified(broker, &report).map(|(_, item)| item);
-                if missing.is_none() {
-                    for name in &replicas[&broker] {
-                        findings.pass(broker, name);
-                    }
-                }
+    /// Publishes the `report` on the `compared` replicas of `broker`. Returns those with a doubtful gap.
+    fn publish(
+        &self,
+        broker: BrokerId,
+        compared: &[TopicPartition],
+        mut report: LogReport,
+    ) -> Vec<TopicPartition> {
+        let has_gaps = |result: &Admission| result.broker == broker && !result.gaps.is_empty();
+        if !report.gaps.is_empty() || self.findings.borrow().results.iter().any(has_gaps) {
+            report.confirm_gaps();
+        }
 
-                let mut gaps = report.gaps;
-                gaps.retain(|_| self.policy.rules.refuses(Evidence::Gap, broker));
-                let mut result = Admission::of_gaps(broker, gaps);
-                result.unverified.extend(missing);
-                findings.add(result);
-            }
+        let gaps = report.doubtful_gaps.iter();
+        let doubtful: Vec<_> = gaps.map(|gap| topic_partition(&gap.partition)).collect();
+
+        let mut passed = compared.to_vec();
+        passed.retain(|name| {
+            let is_read = report.failure.is_none() && !report.unreadable.contains_key(name);
+            is_read && !doubtful.contains(name)
         });
+
+        // The broker cannot be elected for an offline or unfinished replica.
+        report.unreadable.retain(|name, _| {
+            find(&self.view.cluster, name).is_some_and(|found| found.isr.contains(&broker))
+        });
+        let missing = unverified(broker, &report).map(|(_, item)| item);
+
+        let mut gaps = report.gaps;
+        gaps.retain(|_| self.policy.rules.refuses(Evidence::Gap, broker));
+        let mut result = Admission::of_gaps(broker, gaps);
+        result.unverified.extend(missing);
+
+        self.findings.send_modify(|findings| {
+            for name in &passed {
+                findings.pass(broker, name);
+            }
+            findings.add(result);
+        });
+        doubtful
     }
 }

@@ -3,7 +3,7 @@
 //! Kafka has no compare-and-set for replica lists. A list is therefore read just before it is put
 //! back, and stays if someone else has changed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{Cluster, Plan, Refusals, TemporaryOrder};
 
@@ -26,6 +26,8 @@ pub(super) struct Lists<'a> {
 struct Change {
     order: TemporaryOrder,
     state: State,
+    /// Whether a request for a temporary order has no response. It can take effect after a put-back.
+    is_unanswered: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -49,8 +51,12 @@ impl<'a> Lists<'a> {
             .iter()
             .flat_map(|plan| plan.temporary_orders(cluster))
         {
-            let state = State::Set(Outcome::Unknown);
-            changed.insert(topic_partition(&id), Change { order, state });
+            let change = Change {
+                order,
+                state: State::Set(Outcome::Unknown),
+                is_unanswered: false,
+            };
+            changed.insert(topic_partition(&id), change);
         }
         Self {
             changed,
@@ -114,20 +120,34 @@ impl<'a> Lists<'a> {
         outcomes: &mut BTreeMap<TopicPartition, Outcome>,
     ) -> Result<(), ClientError> {
         let mut requested = BTreeMap::new();
+        let mut were_unanswered = BTreeSet::new();
         for (name, order) in orders {
             requested.insert(name.clone(), Some(order.temporary.clone()));
-            let (order, state) = (order.clone(), State::Doubtful);
-            self.changed.insert(name.clone(), Change { order, state });
+
+            // This holds if the request is cancelled.
+            let change = Change {
+                order: order.clone(),
+                state: State::Doubtful,
+                is_unanswered: true,
+            };
+            let earlier = self.changed.insert(name.clone(), change);
+            if earlier.is_some_and(|earlier| earlier.is_unanswered) {
+                were_unanswered.insert(name);
+            }
         }
 
         let result = reorder(admin, &requested, false, outcomes).await;
         for name in orders.keys() {
-            if let Some(Outcome::Failed(_)) = outcomes.get(name) {
+            let change = self.changed.get_mut(name).expect("it was just inserted");
+            match outcomes.get(name) {
+                Some(Outcome::Changed) => change.state = State::Set(Outcome::Unknown),
+                Some(Outcome::Failed(_)) => {}
+                _ => continue,
+            }
+
+            change.is_unanswered = were_unanswered.contains(name);
+            if change.state == State::Doubtful && !change.is_unanswered {
                 self.changed.remove(name);
-            } else if let Some(change) = self.changed.get_mut(name)
-                && outcomes.get(name) == Some(&Outcome::Changed)
-            {
-                change.state = State::Set(Outcome::Unknown);
             }
         }
         result
@@ -140,7 +160,7 @@ impl<'a> Lists<'a> {
         latest: Option<&Cluster>,
     ) -> Result<(), ClientError> {
         let mut originals = BTreeMap::new();
-        for (name, Change { order, state }) in &mut self.changed {
+        for (name, Change { order, state, .. }) in &mut self.changed {
             let partition = latest.and_then(|cluster| find(cluster, name));
             let seen = partition.map(|found| &found.replicas);
             let is_temporary = seen == Some(&order.temporary);
@@ -165,6 +185,7 @@ impl<'a> Lists<'a> {
         for (name, outcome) in outcomes {
             if let Some(change) = self.changed.get_mut(&name) {
                 change.state = match outcome {
+                    Outcome::Changed if change.is_unanswered => State::Doubtful,
                     Outcome::Changed => State::PutBack,
                     other => State::Set(other),
                 };
@@ -193,6 +214,13 @@ impl<'a> Lists<'a> {
         self.changed.iter().any(|(name, change)| {
             find(cluster, name).is_some_and(|found| found.replicas == change.order.temporary)
         })
+    }
+
+    /// Returns a partition whose list has not been put back.
+    pub(super) fn first_changed(&self) -> Option<&TopicPartition> {
+        self.changed
+            .keys()
+            .find(|name| self.failure(name).is_some())
     }
 
     /// Returns the outcome of a partition whose list has not been put back.

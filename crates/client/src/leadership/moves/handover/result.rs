@@ -8,6 +8,7 @@ use tokio::time::timeout_at;
 use super::{Handover, name_of};
 use crate::BrokerId;
 use crate::leadership::moves::find;
+use crate::leadership::reorder::Rejections;
 use crate::leadership::{ExecuteOptions, Execution, Outcome, topic_partition};
 
 impl Handover<'_> {
@@ -18,6 +19,11 @@ impl Handover<'_> {
         let _ = timeout_at(self.deadline.end_of_lookups, comparison.run()).await;
         self.findings = findings.borrow().clone();
 
+        let mut rejections = Rejections::new(&self.view);
+        rejections
+            .read_registrations(self.admin, &self.view.cluster)
+            .await;
+
         let mut view = self.view.clone();
         let mut outcomes = Vec::new();
         for change in self.plan.moves() {
@@ -25,6 +31,11 @@ impl Handover<'_> {
             else {
                 continue;
             };
+
+            if let Some(error) = rejections.predict(&change.original) {
+                outcomes.push(Outcome::Failed(error));
+                continue;
+            }
 
             let successors = &self.findings.successors;
             match successors.choose(&self.view.cluster, &change.topic, partition) {

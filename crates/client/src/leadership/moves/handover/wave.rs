@@ -151,8 +151,8 @@ impl Handover<'_> {
         put_back?;
 
         match served {
-            Ok(Err(LeadershipError::NotServing { broker, .. })) => {
-                self.findings.successors.failed.insert(broker);
+            Ok(Err(LeadershipError::NotServing { broker, cause })) => {
+                self.failed.insert(broker, cause);
                 Ok(true)
             }
             served => served.unwrap_or(Ok(true)),

@@ -32,7 +32,7 @@ impl Executor<'_> {
         self.admissions.clear();
 
         let result = Box::pin(self.run_passes(&options, &mut file, &mut notify)).await;
-        self.demote_refused(&options).await;
+        Box::pin(self.demote_all(&options, &mut file, &mut notify)).await;
         result
     }
 
@@ -89,7 +89,7 @@ impl Executor<'_> {
             .collect()
     }
 
-    fn save(&self, file: &mut Option<&mut PlanFile>) -> Result<(), LeadershipError> {
+    pub(super) fn save(&self, file: &mut Option<&mut PlanFile>) -> Result<(), LeadershipError> {
         let Some(file) = file else {
             return Ok(());
         };

@@ -1,14 +1,15 @@
 //! What the run of a plan does about the brokers that it has refused.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use klamm_plan::{Effect, Move, Operation};
+use klamm_plan::{Effect, Move, Operation, PartitionId};
 
 use super::{ExecuteOptions, Executor};
-use crate::TopicSelection;
 use crate::leadership::admission::DrainRecord;
 use crate::leadership::moves::demotion::demote;
-use crate::leadership::{Admission, observe};
+use crate::leadership::{Admission, Event, PlanFile, Poller, observe};
+use crate::{BrokerId, TopicSelection};
 
 impl Executor<'_> {
     /// Marks the plan as one that was saved earlier. If it is a balance, any refusal then skips all
@@ -41,7 +42,66 @@ impl Executor<'_> {
     }
 
     /// Demotes the refused brokers. This ends the run, because the new orders would block its moves.
-    pub(super) async fn demote_refused(&mut self, options: &ExecuteOptions) {
+    ///
+    /// A demotion omits the offline partitions. After a handover, those still prefer the broker, and
+    /// return as the other hosts start, so the run waits for them.
+    pub(super) async fn demote_all(
+        &mut self,
+        options: &ExecuteOptions,
+        file: &mut Option<&mut PlanFile>,
+        notify: &mut impl FnMut(Event),
+    ) {
+        let mut poller = Poller::new(options.wait);
+        loop {
+            let omitted = self.find_offline_refused();
+            self.demote_refused(options).await;
+            if omitted.is_empty() {
+                return;
+            }
+
+            // The caller reports a file that cannot be written.
+            let _ = self.save(file);
+            while self.find_offline_refused().is_superset(&omitted) {
+                if !poller.tick().await {
+                    return self.warn_about_offline();
+                }
+                notify(Event::Waiting(omitted.len()));
+                let _ = self.read_without_waiting().await;
+            }
+        }
+    }
+
+    /// Returns the offline partitions that prefer a broker which the restore of a handover has refused.
+    fn find_offline_refused(&self) -> BTreeSet<(BrokerId, PartitionId)> {
+        let mut offline = BTreeSet::new();
+        for refusal in &self.admissions {
+            if !self.plan.is_handover() || !refusal.is_lasting() || !self.restores(refusal) {
+                continue;
+            }
+
+            for (topic, _, partition) in self.view.cluster.partitions() {
+                if partition.is_offline() && partition.preferred_leader() == Some(refusal.broker) {
+                    offline.insert((refusal.broker, (topic.clone(), partition.index)));
+                }
+            }
+        }
+        offline
+    }
+
+    fn warn_about_offline(&mut self) {
+        let offline = self.find_offline_refused();
+        for refusal in &mut self.admissions {
+            let broker = refusal.broker;
+            if let count @ 1.. = offline.iter().filter(|(id, _)| *id == broker).count() {
+                refusal.warn(format!(
+                    "Kafka's rebalancer can still elect broker {broker} for {count} of its \
+                     partitions, which are offline. Drain it once they have a leader"
+                ));
+            }
+        }
+    }
+
+    async fn demote_refused(&mut self, options: &ExecuteOptions) {
         let policy = options.policy();
         let mut has_changed_own_moves = false;
 
