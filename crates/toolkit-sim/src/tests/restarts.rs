@@ -428,3 +428,49 @@ fn slow_lookups_and_pacing_do_not_outlast_the_deadline() {
         assert_eq!((site.leaders(HOST), site.lists()), (0, before));
     });
 }
+
+/// A follower of every partition starts later than its leader, and broker 2 has gaps.
+fn hand_over_aged(leaders: i32) {
+    let mut spec = spec(3, 3, 0);
+    spec.topics.clear();
+    spec.add_partitions(&[2, 3], Traffic::Steady);
+    spec.add_partitions(&vec![HOST.0; leaders as usize], Traffic::Steady);
+    spec.producer_pause = Duration::from_secs(10)..Duration::MAX;
+    spec.corrected = Some(PEER);
+    spec.lookup_time = Duration::from_millis(30);
+
+    Site::run(0, spec, async |site| {
+        let started = Instant::now();
+        let first_election = async {
+            while site.leaders(HOST) == leaders as usize {
+                sleep(TICK).await;
+            }
+            started.elapsed()
+        };
+        let (drained, first_election) = tokio::join!(site.drain_hook(HOST), first_election);
+        println!(
+            "first election after {first_election:?} of {:?}",
+            started.elapsed()
+        );
+        assert!(first_election < Duration::from_secs(10) && started.elapsed() < DEADLINE);
+
+        let execution = drained.unwrap();
+        let unfit = &execution.followers[0].unfit;
+        for ((topic, index), broker, _) in unfit.iter() {
+            let partition = execution.after.partition(topic, *index).unwrap();
+            assert_ne!(partition.leader, Some(broker), "{topic}");
+        }
+        println!("{} gaps were found", unfit.iter().count());
+    });
+}
+
+#[test]
+fn aged_broker_hands_over_while_its_lookups_run() {
+    hand_over_aged(300);
+}
+
+#[test]
+#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+fn aged_broker_with_4000_leaders_hands_over_while_its_lookups_run() {
+    hand_over_aged(4_000);
+}

@@ -156,7 +156,7 @@ pub(crate) fn warn_about_unfit(execution: &Execution, out: &Output) {
 
         if execution.plan.is_handover() && !execution.plan.is_restore() {
             out.warn(&format!(
-                "{}. This drain does not elect these replicas; see docs/guides/refused-broker.md",
+                "{}. This drain avoids such a replica once it has found it; see docs/guides/refused-broker.md",
                 result.describe_unfit()
             ));
         } else {

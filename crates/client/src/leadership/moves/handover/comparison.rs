@@ -89,11 +89,15 @@ impl Findings {
         result.merge_into(&mut self.results);
     }
 
-    /// Records that the log of a replica lacks nothing. Its settings may still be unknown.
+    /// Records that the log of a replica has been compared. Its settings may still be unknown.
     fn pass(&mut self, broker: BrokerId, name: &TopicPartition) {
         let is_unread = |result: &Admission| result.broker == broker && result.may_pass_later();
-        if !self.results.iter().any(is_unread) {
-            let partition = (name.topic.clone(), name.partition.0);
+        let partition = (name.topic.clone(), name.partition.0);
+        let is_unfit = self
+            .successors
+            .unfit
+            .contains(&partition.0, partition.1, broker);
+        if !is_unfit && !self.results.iter().any(is_unread) {
             self.successors.fit.insert((partition, broker));
         }
     }
@@ -253,10 +257,10 @@ impl Comparison {
         result.unverified.extend(missing);
 
         self.findings.send_modify(|findings| {
+            findings.add(result);
             for name in &passed {
                 findings.pass(broker, name);
             }
-            findings.add(result);
         });
         doubtful
     }

@@ -40,6 +40,7 @@ impl Handover<'_> {
         };
 
         let mut open = Open::default();
+        let mut uncompared = Vec::new();
         let mut obstacles = Vec::new();
         for change in self.plan.moves() {
             let name = name_of(change);
@@ -56,24 +57,27 @@ impl Handover<'_> {
             open.is_urgent |= is_urgent;
 
             let successors = &self.findings.successors;
-            let to = match successors.choose(cluster, &change.topic, partition) {
-                Successor::Uncompared(_) if awaits_lookups && !self.may_skip_lookups(is_urgent) => {
-                    None
-                }
-                Successor::Fit(id) | Successor::Uncompared(id) => Some(id),
-                Successor::None(obstacle) => {
-                    obstacles.push((name.clone(), Outcome::Skipped(obstacle)));
-                    if !is_awaited(obstacle) {
-                        continue;
-                    }
-                    None
-                }
+            let change_to = |to| LeaderChange {
+                name: name.clone(),
+                from,
+                to,
             };
-            match to {
-                Some(_) => open.ready.push(LeaderChange { name, from, to }),
-                None => open.waiting.push(LeaderChange { name, from, to }),
+            match successors.choose(cluster, &change.topic, partition) {
+                Successor::Fit(id) => open.ready.push(change_to(Some(id))),
+                Successor::Uncompared(_) if awaits_lookups && !self.may_skip_lookups(is_urgent) => {
+                    open.waiting.push(change_to(None));
+                }
+                Successor::Uncompared(id) => uncompared.push(change_to(Some(id))),
+                Successor::None(obstacle) => {
+                    open.waiting
+                        .extend(is_awaited(obstacle).then(|| change_to(None)));
+                    obstacles.push((name, Outcome::Skipped(obstacle)));
+                }
             }
         }
+
+        // The lookups still run, and reach the last partitions last.
+        open.ready.extend(uncompared.into_iter().rev());
         self.outcomes.extend(obstacles);
 
         let sweeps = open.ready.iter().map(|change| self.attempts(&change.name));
