@@ -231,3 +231,28 @@ fn impossible_filling_names_the_obstacle() {
         assert_eq!(result, Err(expected.into()));
     }
 }
+
+#[test]
+fn small_differences_of_free_space_do_not_change_the_plan() {
+    let lists: [&[i32]; 6] = [
+        &[1, 2, 3],
+        &[2, 3, 1],
+        &[3, 1, 2],
+        &[1, 3, 2],
+        &[2, 1, 3],
+        &[3, 2, 1],
+    ];
+    let plan = |rng: &mut Rng| {
+        let mut view = without_racks(4, &lists);
+        for id in 1..=4 {
+            set_disk(&mut view, id, 900 - rng.u64(..5), &[]);
+        }
+        filled(&view, &[4]).cluster
+    };
+
+    let rng = &mut Rng::with_seed(0);
+    let first = plan(rng);
+    for _ in 0..20 {
+        assert_eq!(plan(rng), first);
+    }
+}

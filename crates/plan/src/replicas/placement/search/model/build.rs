@@ -303,9 +303,15 @@ fn brokers<'a>(view: &'a View, terms: &Terms<'_>) -> Vec<Broker<'a>> {
     brokers
 }
 
-/// Unknown capacities count as equal.
+/// Unknown capacities count as equal. So do those within 1% of the largest, because other files would
+/// otherwise decide every tie, and two runs would give different plans.
 fn shares(brokers: &[Broker<'_>]) -> Shares {
-    let capacity = |broker: &Broker<'_>| broker.capacity.unwrap_or(1) as f64;
+    let largest = brokers.iter().filter_map(|broker| broker.capacity).max();
+    let largest = largest.unwrap_or(1);
+    let capacity = |broker: &Broker<'_>| match broker.capacity {
+        Some(bytes) if bytes < largest - largest / 100 => bytes as f64,
+        _ => largest as f64,
+    };
     let total: f64 = brokers.iter().map(capacity).sum();
     let share = |broker| capacity(broker) * brokers.len() as f64 / total;
 
