@@ -15,8 +15,8 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::planners::prefer;
 use crate::policy::Evidence;
 use crate::{
-    Cluster, Move, Obstacle, Operation, Partition, PartitionId, Plan, PlanError, State, Unfit,
-    drained_by_order, staying_behind,
+    Cluster, Move, Obstacle, Operation, Partition, PartitionId, Plan, PlanError, State, Topic,
+    Unfit, drained_by_order, staying_behind,
 };
 
 /// A replica list during the election of a successor.
@@ -161,11 +161,7 @@ impl Plan {
             let is_own = partition.preferred_leader().is_some_and(is_drained)
                 && cluster.possible_leaders(partition).any(is_drained);
             if is_own && !partition.reassigning && is_selected(name, partition.index) {
-                moves.push(Move {
-                    elect: true,
-                    is_handover: true,
-                    ..Move::new(name, topic, partition)
-                });
+                moves.push(Move::handover(name, topic, partition));
             }
         }
 
@@ -255,6 +251,27 @@ impl Plan {
         }
     }
 
+    /// Lets a repeated restore of a drain elect again where an earlier run has restored the list, but
+    /// the broker has since lost the leadership, as in the restart for its repair.
+    pub fn reopen_elections(&mut self, cluster: &Cluster) {
+        let drained = self.drained();
+        let mut elections = Vec::new();
+        for change in self.reorderings().filter(|change| change.restored) {
+            if let Some(partition) = change.with_same_replicas(cluster)
+                && drained.contains(&partition.replicas[0])
+                && !partition.is_led_by_preferred()
+            {
+                let topic = &cluster.topics[&change.topic];
+                elections.push(Move::handover(&change.topic, topic, partition));
+            }
+        }
+
+        let reopened: BTreeSet<_> = elections.iter().map(Move::id).collect();
+        self.forget_moves(|change| reopened.contains(&change.id()));
+        self.moves.append(&mut elections);
+        self.moves.sort_by_key(Move::id);
+    }
+
     /// Whether this plan has only handed partitions over, and its brokers lead them all again.
     pub(crate) fn is_handed_back(&self, cluster: &Cluster) -> bool {
         let is_back = |change: &Move| {
@@ -274,6 +291,14 @@ impl Plan {
 }
 
 impl Move {
+    fn handover(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
+        Self {
+            elect: true,
+            is_handover: true,
+            ..Self::new(name, topic, partition)
+        }
+    }
+
     /// Whether a [handover](Plan::handover) has selected the partition. Its restore elects the
     /// drained broker if that is still the preferred leader, and keeps anyone else's replica order.
     pub fn is_handover(&self) -> bool {

@@ -129,3 +129,17 @@ fn file_closes_once_an_election_has_returned_the_leaders() {
     plan.close_stale(&even());
     assert!(plan.drained().is_empty());
 }
+
+#[test]
+fn repeated_restore_elects_again_after_a_restart() {
+    let mut plan = drain(&even(), &ids(&[1]), &[].into(), None).unwrap();
+    let mut now = apply(&mut plan, &even());
+    now.partition_mut("t", 1).unwrap().isr = ids(&[2, 3]);
+    now = restore(&mut plan, &now);
+    assert_eq!(now.leader_counts()[&BrokerId(1)], 1);
+
+    now.partition_mut("t", 0).unwrap().leader = Some(BrokerId(2));
+    now.partition_mut("t", 1).unwrap().isr = ids(&[1, 2, 3]);
+    plan.reopen_elections(&now);
+    assert_eq!(restore(&mut plan, &now), even());
+}

@@ -313,7 +313,10 @@ impl<'a> Session<'a> {
                 return Err(Problem::failure("this plan has never been applied")
                     .next("restore the plan file of the command that made the change"));
             }
-            (Source::Reversed, _) => plan.begin_restore(cluster).map_err(plan_problem)?,
+            (Source::Reversed, _) => {
+                plan.reopen_elections(cluster);
+                plan.begin_restore(cluster).map_err(plan_problem)?;
+            }
             _ => plan.begin_apply(cluster).map_err(plan_problem)?,
         }
         warn_about_refills(&self.drained, &plan, cluster, self.out);

@@ -159,6 +159,7 @@ impl Operator {
         mut plan: Plan,
         view: View,
     ) -> Exit {
+        plan.reopen_elections(&view.cluster);
         plan.begin_restore(&view.cluster)?;
         self.apply(admin, file, plan, None, view, Instant::now())
             .await

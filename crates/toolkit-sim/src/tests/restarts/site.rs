@@ -221,6 +221,7 @@ impl Site {
         if plan.state() == State::Restored {
             return Ok(());
         }
+        plan.reopen_elections(&view.cluster);
         plan.begin_restore(&view.cluster)?;
 
         let mut options = self.options(host);

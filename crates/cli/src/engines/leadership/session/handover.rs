@@ -151,18 +151,22 @@ impl Session<'_> {
         self.explain_refusals(execution);
         if let count @ 1.. = report.count_leaders_left() {
             self.out.note(&format!(
-                "Kafka moves the remaining {} when the broker stops",
+                "{} left for Kafka, whose shutdown moves each that has another replica in sync",
                 plural(count, "leader")
             ));
         }
-        if let Some(operand) = restore_operand.filter(|_| !execution.plan.moves().is_empty()) {
+        if let Some(operand) = restore_operand {
             add_fallback_server(&execution.view, &execution.plan.drained());
             self.out.talk("after the restart, return the leaders:");
             let restore = command::planned(&format!("restore {operand} --wait 10m"));
             self.out.commands(&[restore]);
         }
 
-        let what = "the drain is incomplete";
+        let what = if report.is_complete {
+            "no change is left to make, but the drain did not end normally"
+        } else {
+            "the drain is incomplete"
+        };
         let result = match result {
             Ok(Ok(())) if report.is_complete => Ok(Exit::Done),
             Ok(Ok(())) => Ok(Exit::Failed),
