@@ -276,7 +276,7 @@ impl Trial {
             .get_or_insert_with(|| sample.replicas.clone());
         let had_grown = self.judge.has_grown();
         if let Some(mut observation) = self.judge.observe(elapsed, sample) {
-            if observation == Observation::Alone && !self.is_follower_in_service().await {
+            if observation == Observation::Alone && self.may_be_shutdown(elapsed).await {
                 observation = Observation::FollowerLeft;
             }
             return Some(self.interpret(observation));
@@ -304,17 +304,28 @@ impl Trial {
         self.leader.sample(&self.name, &self.followers).await
     }
 
-    /// Whether a running follower shares any ISR. A broker in controlled shutdown still responds, but
-    /// has left them all, so its absence says nothing about this leader.
-    async fn is_follower_in_service(&self) -> bool {
+    /// Whether a controlled shutdown can explain why the leader is alone, `elapsed` after its election.
+    /// Such a follower still responds, but has left the ISRs of all other leaders too.
+    async fn may_be_shutdown(&self, elapsed: Duration) -> bool {
         let Ok(cluster) = observe(&self.leader.admin, &TopicSelection::All).await else {
-            return false;
+            return true;
         };
 
         let followers = self.judge.running_followers();
-        cluster.partitions().any(|(.., partition)| {
-            partition.isr.len() > 1 && partition.isr.iter().any(|id| followers.contains(id))
-        })
+        let has_follower = |brokers: &[BrokerId]| brokers.iter().any(|id| followers.contains(id));
+        let mut has_other_leader = false;
+        for (.., partition) in cluster.partitions() {
+            if partition.isr.len() > 1 && has_follower(&partition.isr) {
+                return false;
+            }
+            has_other_leader |= partition.leader != Some(self.leader.id)
+                && partition.replicas.len() > 1
+                && has_follower(&partition.replicas);
+        }
+
+        // A new leader needs longer than this to remove a follower itself.
+        let is_too_early = self.needs_election() && elapsed < self.judge.conditions.max_stall;
+        has_other_leader || is_too_early
     }
 
     /// Keeps a take-back from electing a follower that would delete records. That must be known
