@@ -103,6 +103,8 @@ pub struct BrokerState {
     pub throttle_sources: BTreeSet<SettingSource>,
     /// The source of the broker's dynamic rate for moves between log directories, if it has one.
     pub dir_rate_source: Option<SettingSource>,
+    /// The broker's `leader.replication.throttled.rate`, if it has one and that was read.
+    pub leader_rate: Option<u64>,
     /// The broker's `follower.replication.throttled.rate`, if it has one and that was read.
     pub follower_rate: Option<u64>,
     /// Whether a replication throttle applies to one of the broker's replicas that are behind.

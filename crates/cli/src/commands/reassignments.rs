@@ -147,7 +147,8 @@ pub(crate) struct ReassignmentsArgs {
 
     /// The replication throttle, in bytes per second for each broker: 50000000, 50MB, 50MiB.
     ///
-    /// The default is 50MB, but --execute keeps the rate of a run that it continues.
+    /// The default is 50MB, but --execute keeps the throttle of a run that it continues. It lowers
+    /// the rate while the copies delay producers.
     #[arg(long, value_name = "BYTES", value_parser = throttle::parse)]
     #[arg(requires = "throttled", conflicts_with_all = ["cancel", "stuck"])]
     throttle: Option<i64>,

@@ -24,6 +24,9 @@ use crate::{ClientError, PartitionError, TopicPartition};
 /// The special ListOffsets timestamps.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+/// The first ListOffsets version with [`MAX_TIMESTAMP`].
+const MAX_TIMESTAMP_VERSION: i16 = 7;
 
 /// The replica id of a consumer, which only a leader serves.
 const CONSUMER: i32 = -1;
@@ -58,6 +61,9 @@ pub enum ReplicaOffsetKind {
     /// The first offset with at least this timestamp, in milliseconds, which any replica reports.
     /// A partition without such a record has no offset.
     FirstSince(i64),
+    /// The offset of the record with the highest timestamp, even if it is not committed. This needs
+    /// Kafka 3.0 or later.
+    MaxTimestamp,
 }
 
 /// An offset of one replica.
@@ -69,6 +75,8 @@ pub struct ReplicaOffset {
     /// With the log end offset and the high watermark, the partition's current leader epoch as this
     /// broker knows it. With the log start offset, the epoch of the first record.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// The record's timestamp in milliseconds, if the offset was looked up by timestamp.
+    pub timestamp_ms: Option<i64>,
 }
 
 /// The extent of one replica's log.
@@ -219,6 +227,7 @@ impl Admin {
             ReplicaOffsetKind::LogStart => (DEBUGGING, EARLIEST),
             ReplicaOffsetKind::LogEnd => (DEBUGGING, LATEST),
             ReplicaOffsetKind::FirstSince(timestamp) => (DEBUGGING, timestamp.max(0)),
+            ReplicaOffsetKind::MaxTimestamp => (DEBUGGING, MAX_TIMESTAMP),
             ReplicaOffsetKind::HighWatermark | ReplicaOffsetKind::LastStable => (CONSUMER, LATEST),
         };
         let partition = |partition_index| ListOffsetsPartition {
@@ -240,6 +249,9 @@ impl Admin {
             ..Default::default()
         };
         let mut call = call.needing(1, "replica offsets");
+        if kind == ReplicaOffsetKind::MaxTimestamp {
+            call = call.needing(MAX_TIMESTAMP_VERSION, "the highest timestamp of a replica");
+        }
         // The toolkit polls through pinned clients. Other callers decide on their own retries.
         call.is_polled = self.client.is_pinned();
         let reply = call.once(&self.client, &mut Vec::new(), request).await?;
@@ -336,6 +348,7 @@ fn replica_offset(found: &ListOffsetsPartitionResponse) -> Result<ReplicaOffset,
     Ok(ReplicaOffset {
         offset: Offset(found.offset),
         leader_epoch: known_epoch(found.leader_epoch),
+        timestamp_ms: (found.timestamp >= 0).then_some(found.timestamp),
     })
 }
 
@@ -430,6 +443,7 @@ mod tests {
         let at = |offset| ReplicaOffset {
             offset: Offset(offset),
             leader_epoch: known_epoch(leader_epoch),
+            timestamp_ms: None,
         };
         let mut search = Search::new(at(offsets.start), at(offsets.end));
         let mut lookups = 0;

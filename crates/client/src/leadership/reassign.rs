@@ -4,6 +4,7 @@
 //! - `prepare` validates the targets, the new brokers, the permissions and the config changes.
 //! - `run` then repeats one round: read the cluster, update the journal and the `configs`, start
 //!   the copies and the moves between `dirs` that fit, and `finish` the copies that are in sync.
+//! - Beside the rounds of a paced run, the `regulator` lowers the rates while producers are delayed.
 //!
 //! The journal is stored before each change, and each round skips what the cluster already shows. A
 //! second run therefore continues an interrupted one.
@@ -16,7 +17,10 @@ mod dirs;
 mod finish;
 mod originals;
 mod prepare;
+mod probe;
+mod rates;
 mod refresh;
+mod regulator;
 mod remove;
 mod report;
 mod request;
@@ -40,6 +44,7 @@ use tokio::time::Instant;
 pub use cancel::{CancelOptions, CancelResult, Cancellation};
 pub use report::ReassignReport;
 
+use self::regulator::Regulator;
 use super::{Admission, DrainFiles, Event, LeadershipError, ReassignmentJournalFile, read_view};
 use crate::leadership::read::view::Refresher;
 use crate::{Admin, BrokerId, ClientError, ConfigResource, ItemError, TopicPartition};
@@ -96,17 +101,22 @@ pub struct Reassigner<'a> {
     /// The configs that another tool has reset once.
     reset: BTreeSet<TemporaryConfig>,
     restored: ConfigUpdates,
+    /// Adapts the rates of a paced run, from its start until its rounds end.
+    regulator: Option<Regulator>,
+    /// The lists of throttled leaders of the other topics that have lagging replicas.
+    foreign_lists: ConfigUpdates,
 }
 
 /// Options of [`Reassigner::prepare`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ReassignOptions {
-    /// The bytes per second that each broker sends, and that each receives. Without a value, the
-    /// rate is that of an unfinished run, or else [`Reassigner::DEFAULT_THROTTLE`].
+    /// The most bytes per second that each broker sends, and that each receives. Without a value,
+    /// the rate is that of an unfinished run, or else [`Reassigner::DEFAULT_THROTTLE`].
     pub throttle: Option<u64>,
-    /// Whether to copy a few partitions at a time, and to move leadership gradually. The default is
-    /// true. A new leader passes its [admission](Admission) either way.
+    /// Whether to copy a few partitions at a time, to lower the rate while producers are delayed,
+    /// and to move leadership gradually. The default is true. A new leader passes its
+    /// [admission](Admission) either way.
     pub pace: bool,
     /// The most copies in which one broker takes part at once.
     pub batch_size: Option<NonZeroUsize>,
@@ -263,6 +273,8 @@ impl<'a> Reassigner<'a> {
             applied: ConfigValues::new(),
             reset: BTreeSet::new(),
             restored: ConfigUpdates::new(),
+            regulator: None,
+            foreign_lists: ConfigUpdates::new(),
         })
     }
 

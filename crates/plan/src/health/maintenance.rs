@@ -86,7 +86,15 @@ impl View {
 
         for (name, index) in self.healthy_reassignments() {
             if is_checked(name) {
-                let detail = format!("{name}-{index} is being reassigned");
+                let mut detail = format!("{name}-{index} is being reassigned");
+                // Without the journal, only this shows the low rate that a killed run has left.
+                let partition = self.cluster.partition(name, *index);
+                if let Some(leader) = partition.and_then(|partition| partition.leader)
+                    && let Some(rate) = self.brokers.get(&leader).and_then(|it| it.leader_rate)
+                {
+                    detail +=
+                        &format!("; broker {leader} has a throttle of {rate} bytes per second");
+                }
                 let correction = Correction::AwaitReassignment;
                 risks.push(risk(FindingKind::Reassignment, detail, correction));
             }

@@ -11,6 +11,7 @@ mod mover;
 mod relocation;
 mod room;
 mod schedule;
+mod throttle;
 mod window;
 
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub use schedule::{
     DirObstacle, DirObstacles, HandOver, MoveSupport, ReassignmentSchedule, Removal,
     ScheduleOptions, SuspendedRetention,
 };
+pub use throttle::{AdaptiveThrottle, CommitProbe, Slowdown};
 
 use crate::{Partition, PartitionId, Reassignment, View};
 

@@ -228,6 +228,7 @@ impl Operator {
         });
         let Some(result) = self.until_ctrl_c(result).await else {
             self.trace("the operator presses Ctrl-C");
+            reassigner.restore_throttle().await;
             reassigner.stop_dir_moves().await?;
             self.check_dirs(&ReplicaDirs::new());
             return Err(Killed.into());

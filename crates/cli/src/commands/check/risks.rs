@@ -15,6 +15,7 @@ use crate::connect::add_fallback_server;
 use crate::engines::leadership::{Fault, Procedure};
 use crate::engines::reassignment::UnfinishedRun;
 use crate::engines::remedy::{Remedy, StepList};
+use crate::ui::number::size;
 use crate::ui::table::{Look, Style, closing, printable, wrapped};
 use crate::ui::unfinished;
 
@@ -85,6 +86,11 @@ impl Risks {
             ),
         });
 
+        let rate_rows = describe_rates(unfiltered, reassignment).map(|detail| Row {
+            kind: FindingKind::Reassignment.name(),
+            detail,
+        });
+
         let mut caveat = String::new();
         for (id, broker) in &view.brokers {
             if !broker.trails_on.is_empty() {
@@ -94,7 +100,11 @@ impl Risks {
 
         Self {
             traces: work.traces,
-            rows: journal_row.into_iter().chain(rows).collect(),
+            rows: journal_row
+                .into_iter()
+                .chain(rate_rows)
+                .chain(rows)
+                .collect(),
             advice: Steps(steps.select(|_| true)),
             steps,
             caveat,
@@ -145,6 +155,21 @@ impl Risks {
         }
         (!self.rows.is_empty()).then(|| text + &self.steps.render_steps(look))
     }
+}
+
+/// Describes the rates that the journal's run has lowered. Only its continuation raises them again.
+fn describe_rates(view: &View, run: Option<&UnfinishedRun>) -> impl Iterator<Item = String> {
+    let rates = run
+        .into_iter()
+        .flat_map(|run| run.journal.lowered_rates(view));
+    rates.map(|(id, (rate, ceiling))| {
+        format!(
+            "broker {id} copies at a lowered rate of {}/s instead of {}/s, and keeps it unless \
+             --execute is running",
+            size(rate),
+            size(ceiling)
+        )
+    })
 }
 
 fn retention_procedure(action: &Action, view: &View) -> Option<Remedy> {

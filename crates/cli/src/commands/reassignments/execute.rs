@@ -45,7 +45,7 @@ const NOT_STARTED: &str = "no reassignment was started";
 #[command(next_help_heading = "Executing")]
 #[group(requires = "execute", conflicts_with_all = ["cancel", "generate", "ConfigArgs"])]
 pub(super) struct ExecuteArgs {
-    /// Start the whole file at once.
+    /// Start the whole file at once, and keep the rate at --throttle.
     ///
     /// The new brokers are still compared with the present leaders, and an untested one still has a
     /// trial before it replaces a leader.
@@ -164,7 +164,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let executed = match executed {
             Ok(executed) => executed,
             Err(by) => {
-                stop_dir_moves(&mut reassigner, out).await;
+                wind_down(&mut reassigner, out).await;
                 return Err(Problem::interrupted(by, UNFINISHED).next(CONTINUE));
             }
         };
@@ -315,15 +315,23 @@ async fn confirm<'a>(
     Ok(reassigner)
 }
 
-/// Cancels the moves between log directories after a signal, unless a second one arrives.
-async fn stop_dir_moves(reassigner: &mut Reassigner<'_>, out: &Output) {
+/// Restores the throttle and cancels the moves between log directories after a signal, unless a
+/// second one arrives.
+async fn wind_down(reassigner: &mut Reassigner<'_>, out: &Output) {
     const REMAINING: &str = "a move between log directories may still fill a disk; cancel it with \
                              'klamm reassignments --cancel --topic NAME'";
 
     let warned = reassigner.warnings().len();
-    let stopped = Interrupt::new()
-        .race(Box::pin(reassigner.stop_dir_moves()))
-        .await;
+    let mut is_restored = false;
+    let stop = async {
+        reassigner.restore_throttle().await;
+        is_restored = true;
+        reassigner.stop_dir_moves().await
+    };
+    let stopped = Interrupt::new().race(Box::pin(stop)).await;
+    if !is_restored {
+        out.warn("the copies may keep a lowered rate until you repeat this command");
+    }
     match stopped {
         Ok(Ok(())) => {}
         Ok(Err(error)) => out.warn(&format!("{error}; {REMAINING}")),

@@ -157,7 +157,7 @@ pub(crate) async fn describe(
 }
 
 /// The configs of one resource change atomically. A rejected resource does not hold up the others.
-async fn alter(
+pub(super) async fn alter(
     admin: &Admin,
     updates: &ConfigUpdates,
     options: AlterConfigsOptions,

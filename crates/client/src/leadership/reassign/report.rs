@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    ConfigUpdates, PartitionId, ReassignmentState, ReplicaId, SuspendedRetention, TemporaryConfig,
-    UnrecordedMinIsr,
+    ConfigUpdates, PartitionId, ReassignmentState, ReplicaId, Slowdown, SuspendedRetention,
+    TemporaryConfig, UnrecordedMinIsr,
 };
 
 use super::Reassigner;
@@ -29,6 +29,8 @@ pub struct ReassignReport {
     pub remaining_bytes: u64,
     /// The bytes that they have copied.
     pub copied_bytes: u64,
+    /// The brokers that send below the throttle, because their copies have delayed producers.
+    pub slowdowns: Vec<Slowdown>,
     /// Whether copies are running, but none has gained on the writes for a minute.
     pub is_stalled: bool,
     /// Whether the run only waits for brokers to delete the logs that its moves have replaced.
@@ -92,6 +94,7 @@ impl Reassigner<'_> {
             warnings: self.warnings.clone(),
             remaining_bytes,
             copied_bytes,
+            slowdowns: self.slowdowns(),
             is_stalled: schedule.is_stalled(),
             awaits_deletion: schedule.awaits_deletion(),
             underway: journal.copied(&self.view).into_keys().collect(),

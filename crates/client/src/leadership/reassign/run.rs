@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
+use super::regulator::Regulator;
 use super::{CancelOptions, Cancellation, ReassignError, ReassignEvent, Reassigner};
 use crate::ClientError;
 use crate::leadership::pending;
@@ -41,7 +42,16 @@ impl Reassigner<'_> {
         {
             return Err(LeadershipError::Unverified(item.clone()).into());
         }
-        self.start_copies(&mut |_| {}).await
+
+        if self.options.pace {
+            let regulator = Regulator::new(self.admin, self.throttle(), self.scheduled_at);
+            self.regulator = Some(regulator);
+        }
+        let started = self.start_copies(&mut |_| {}).await;
+
+        // A killed run may have left a lowered rate on a broker that sends none of these copies.
+        Box::pin(self.raise_rates(BTreeSet::new())).await;
+        started
     }
 
     /// Continues the [started](Self::start) run for up to `timeout`, and restores the configs. A
@@ -51,14 +61,19 @@ impl Reassigner<'_> {
     /// partitions return to their original replicas before the call fails. It also fails if a
     /// reassigned partition cannot commit, or has a dead coordinator.
     ///
-    /// Kafka finishes the copies that outlast the call, but the moves between log directories
-    /// are [cancelled](Self::stop_dir_moves).
+    /// Kafka finishes the copies that outlast the call at the [full](Self::restore_throttle)
+    /// throttle, but the moves between log directories are [cancelled](Self::stop_dir_moves).
     pub async fn run(
         &mut self,
         timeout: Duration,
         mut notify: impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
+        if let Some(regulator) = &mut self.regulator {
+            regulator.start();
+        }
         let result = self.run_rounds(timeout, &mut notify).await;
+        Box::pin(self.restore_throttle()).await;
+
         let stopped = Box::pin(self.stop_dir_moves()).await;
         if let Err(mut error) = result {
             if let Err(error) = stopped {
@@ -277,8 +292,10 @@ impl Reassigner<'_> {
         &mut self,
         notify: &mut impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
+        self.adopt_lowered_rates();
         let dir_moves = self.schedule.next_dir_moves(&self.view);
         let mut lists = self.schedule.next_requests(&self.view, self.file.journal());
+        Box::pin(self.update_regulator()).await;
         self.update_configs(notify).await?;
 
         self.request_dir_moves(&dir_moves).await?;
@@ -347,7 +364,8 @@ impl Reassigner<'_> {
         Ok(())
     }
 
-    /// Waits until the next round is due, which is sooner once copies have finished.
+    /// Waits until the next round is due, which is sooner once copies have finished, or a rate has
+    /// changed.
     async fn pause(&self, read_time: Duration, deadline: Deadline) {
         let copying: BTreeSet<_> = self.schedule.copying().map(topic_partition).collect();
         let for_reads = (PAUSE_PER_READ * read_time).min(MAX_PAUSE);
@@ -373,7 +391,8 @@ impl Reassigner<'_> {
                 .iter()
                 .filter(|partition| !running.contains_key(partition))
                 .count();
-            if finished == copying.len() || (finished > 0 && short.is_over()) {
+            let has_news = finished > 0 || self.has_new_rates();
+            if finished == copying.len() || (has_news && short.is_over()) {
                 return;
             }
         }

@@ -17,6 +17,9 @@ impl Reassigner<'_> {
         while (result.is_err() || self.has_leftover_min_isr()) && poller.tick().await {
             result = self.try_restore().await;
         }
+
+        // A rate stays while its broker has any copy, which must not crawl on unattended.
+        self.restore_throttle().await;
         result
     }
 
@@ -49,7 +52,10 @@ impl Reassigner<'_> {
         self.restore_unneeded(&needed).await?;
 
         let names: Vec<_> = needed.keys().cloned().collect();
-        let current = configs::read(self.admin, &self.view, &names).await?;
+        let mut current = configs::read(self.admin, &self.view, &names).await?;
+        if let Some(regulator) = &self.regulator {
+            regulator.state().throttle.conceal_rates(&mut current);
+        }
 
         let mut journal = self.file.journal().clone();
         journal.throttle = Some(self.throttle());
@@ -80,6 +86,7 @@ impl Reassigner<'_> {
         // The cluster has accepted an unconfirmed change too, so its absence counts as a reset.
         if let Ok(()) | Err(ReassignError::Leadership(LeadershipError::Unconfirmed(_))) = result {
             self.applied = needed;
+            self.hand_over_rates(&updates);
         }
         result
     }
@@ -135,6 +142,13 @@ impl Reassigner<'_> {
         due: &[TemporaryConfig],
         mut journal: ReassignmentJournal,
     ) -> Result<(), ReassignError> {
+        // A change of the regulator could otherwise follow the removal of its rate.
+        let is_rate = |config: &TemporaryConfig| matches!(config, TemporaryConfig::LeaderRate(_));
+        let _suspended = match &self.regulator {
+            Some(regulator) if due.iter().any(is_rate) => Some(regulator.suspend().await),
+            _ => None,
+        };
+
         let current = configs::read(self.admin, &self.view, due).await?;
         let finishing = self.schedule.finishing(&self.view);
         let updates = journal.restore(&self.view, due, &current, &finishing);

@@ -5,6 +5,7 @@
 //! whichever step was interrupted and whichever file that run executes.
 //!
 //! klamm takes back only what it wrote: its own items of a list, and a value that is still its own.
+//! A leader rate is also its own if a run can lower a recorded one to it (`throttle::ladder`).
 //!
 //! A topic's list of throttled leaders keeps its last items while its min ISR is lowered. That is
 //! the only trace in the cluster, and `unrecorded` looks for it in a run that lacks this journal.
@@ -21,6 +22,7 @@ use self::relocations::PartitionEntry;
 pub use self::unrecorded::UnrecordedMinIsr;
 use super::configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 use super::relocation::Relocation;
+use super::throttle::ladder;
 use crate::{Cluster, DirMove, FormatError, PartitionId, PlanError, Refusals, View};
 
 const VERSION: u32 = 1;
@@ -175,6 +177,22 @@ impl ReassignmentJournal {
             updates.insert(config.clone(), Some(value.clone()));
         }
         updates
+    }
+
+    /// Returns the throttle of the run that has given `broker` this leader rate, if one has.
+    pub fn ceiling_of(&self, broker: BrokerId, rate: u64) -> Option<u64> {
+        let config = TemporaryConfig::LeaderRate(broker.0);
+        self.entries.get(&config)?.ceiling_of(rate)
+    }
+
+    /// Returns the leader rates in `view` that a run has lowered, each with that run's throttle.
+    pub fn lowered_rates(&self, view: &View) -> BTreeMap<BrokerId, (u64, u64)> {
+        let lowered = view.brokers.iter().filter_map(|(&id, broker)| {
+            let rate = broker.leader_rate?;
+            let ceiling = self.ceiling_of(id, rate)?;
+            (rate < ceiling).then_some((id, (rate, ceiling)))
+        });
+        lowered.collect()
     }
 
     /// Says why a config of the journal must not be restored yet, if so.
@@ -347,6 +365,10 @@ impl ReassignmentJournal {
                 let is_written = |written| items(Some(written)) == items(value);
                 value.is_some() && entry.written.iter().any(is_written)
             }
+            TemporaryConfig::LeaderRate(_) => {
+                let rate = value.and_then(|value| value.parse().ok());
+                rate.is_some_and(|rate| entry.ceiling_of(rate).is_some())
+            }
             _ => !entry.written.is_disjoint(&items(value)),
         };
 
@@ -368,6 +390,14 @@ impl Entry {
             min_isr,
             written: BTreeSet::new(),
         }
+    }
+
+    /// Returns the written rate that is `rate`, or that a run can have lowered to it.
+    fn ceiling_of(&self, rate: u64) -> Option<u64> {
+        let ceilings = self.written.iter().filter_map(|value| value.parse().ok());
+        ceilings
+            .filter(|&ceiling| ladder::contains(ceiling, rate))
+            .min()
     }
 
     /// Returns the written items of a list whose partitions are selected.

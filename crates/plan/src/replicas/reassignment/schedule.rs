@@ -32,6 +32,7 @@ mod landing;
 mod progress;
 mod retention;
 mod review;
+mod senders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
@@ -45,6 +46,7 @@ pub use self::hand_over::{HandOver, Removal};
 use self::landing::Landings;
 use self::retention::RetentionWatch;
 pub use self::retention::{MoveSupport, SuspendedRetention};
+pub(super) use self::senders::RunningCopy;
 use super::meter::Meter;
 use super::mover::Mover;
 use super::relocation::{Relocation, Stage, is_same_set, without};
@@ -61,7 +63,7 @@ type Obstacles = BTreeMap<PlacementObstacle, BTreeSet<PartitionId>>;
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct ScheduleOptions {
-    /// The bytes per second that each broker sends, and that each receives.
+    /// The most bytes per second that each broker sends, and that each receives.
     pub throttle: u64,
     /// Whether to copy in windows. Without it, only an untested leader gets a hand-over.
     pub pace: bool,

@@ -5,7 +5,8 @@
 //! while its copies gain on the writes.
 //!
 //! A window also starts no more bytes per second than the throttle. That is the only limit on what
-//! a broker receives, because Kafka's follower throttle also stalls in-sync replicas.
+//! a broker receives, because Kafka's follower throttle also stalls in-sync replicas. While a
+//! sender's rate is lowered, its window follows that rate.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,9 +38,11 @@ pub(super) struct Demand {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Windows {
     throttle: u64,
+    /// The rates of the senders that are below the throttle.
+    pub(super) lowered_rates: BTreeMap<BrokerId, u64>,
     windows: BTreeMap<Endpoint, Window>,
-    /// The bytes that the throttle allows in a burst, or between two views if that is more.
-    burst: u64,
+    /// The duration of a burst, or the time between two views if that is more.
+    burst_time: Duration,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,21 +77,27 @@ impl Windows {
         }
     }
 
+    pub(super) fn set_lowered_rates(&mut self, rates: BTreeMap<BrokerId, u64>) {
+        self.lowered_rates = rates;
+        self.limit_credits();
+    }
+
+    /// Whether a copy's sender is below the throttle.
+    pub(super) fn is_lowered(&self, demand: &Demand) -> bool {
+        self.sender_rate(demand) < self.throttle
+    }
+
     /// Replaces the `running` copies, each with whether it has gained in the `elapsed` time.
     pub(super) fn update(
         &mut self,
         elapsed: Duration,
         running: impl Iterator<Item = (Demand, bool)>,
     ) {
-        self.burst = self.bytes_in(BURST.max(elapsed));
-        let earned = i128::from(self.bytes_in(elapsed));
-        let burst = i128::from(self.burst);
-        for window in self.windows.values_mut() {
-            *window = Window {
-                credit: window.credit + earned,
-                ..Window::default()
-            };
-        }
+        self.burst_time = BURST.max(elapsed);
+        self.windows = self.map_windows(|endpoint, window| Window {
+            credit: window.credit + i128::from(bytes_in(elapsed, self.rate(endpoint))),
+            ..Window::default()
+        });
 
         for (demand, has_gained) in running {
             for (endpoint, load) in demand.loads() {
@@ -98,23 +107,18 @@ impl Windows {
                 window.has_stalled_copy |= !has_gained;
             }
         }
-
-        for window in self.windows.values_mut() {
-            // A copy can exceed the throttle if another tool has set a higher rate.
-            let max_overdraft = i128::from(window.load.remaining) + burst;
-            window.credit = window.credit.clamp(-max_overdraft, burst);
-        }
+        self.limit_credits();
     }
 
     /// Returns windows that admit the most that these could once all running copies have ended.
     pub(super) fn emptied(&self) -> Self {
-        let window = Window {
-            credit: self.burst.into(),
+        let windows = self.map_windows(|endpoint, _| Window {
+            credit: self.burst(endpoint).into(),
             ..Window::default()
-        };
-        let endpoints = self.windows.keys();
+        });
         Self {
-            windows: endpoints.map(|&endpoint| (endpoint, window)).collect(),
+            windows,
+            lowered_rates: self.lowered_rates.clone(),
             ..*self
         }
     }
@@ -141,7 +145,7 @@ impl Windows {
         let mut windows = demand
             .loads()
             .filter_map(|(endpoint, _)| self.windows.get(&endpoint));
-        demand.remaining_bytes() <= self.bytes_in(BURST)
+        demand.remaining_bytes() <= bytes_in(BURST, self.sender_rate(demand))
             && windows.all(|window| window.load.written_copies <= MAX_WRITTEN_COPIES)
     }
 
@@ -158,23 +162,58 @@ impl Windows {
             return true;
         }
 
-        total.traffic <= self.throttle / 2
+        total.traffic <= self.rate(endpoint) / 2
             && total.copies <= MAX_COPIES
             && total.written_copies <= MAX_WRITTEN_COPIES
-            && (total.copies <= MAX_LARGE_COPIES || total.remaining <= self.burst)
+            && (total.copies <= MAX_LARGE_COPIES || total.remaining <= self.burst(endpoint))
+    }
+
+    fn limit_credits(&mut self) {
+        self.windows = self.map_windows(|endpoint, window| {
+            let burst = i128::from(self.burst(endpoint));
+            // A copy can exceed the throttle if another tool has set a higher rate.
+            let max_overdraft = i128::from(window.load.remaining) + burst;
+            Window {
+                credit: window.credit.clamp(-max_overdraft, burst),
+                ..window
+            }
+        });
+    }
+
+    fn map_windows(&self, map: impl Fn(Endpoint, Window) -> Window) -> BTreeMap<Endpoint, Window> {
+        self.windows
+            .iter()
+            .map(|(&endpoint, &window)| (endpoint, map(endpoint, window)))
+            .collect()
     }
 
     fn window(&mut self, endpoint: Endpoint) -> &mut Window {
-        let credit = self.bytes_in(FIRST_BURST).into();
+        let credit = bytes_in(FIRST_BURST, self.rate(endpoint)).into();
         self.windows.entry(endpoint).or_insert(Window {
             credit,
             ..Window::default()
         })
     }
 
-    fn bytes_in(&self, time: Duration) -> u64 {
-        (self.throttle as f64 * time.as_secs_f64()).ceil() as u64
+    fn burst(&self, endpoint: Endpoint) -> u64 {
+        bytes_in(self.burst_time, self.rate(endpoint))
     }
+
+    fn sender_rate(&self, demand: &Demand) -> u64 {
+        let sender = demand.leader.map(Endpoint::Sender);
+        sender.map_or(self.throttle, |sender| self.rate(sender))
+    }
+
+    fn rate(&self, endpoint: Endpoint) -> u64 {
+        match endpoint {
+            Endpoint::Sender(id) => *self.lowered_rates.get(&id).unwrap_or(&self.throttle),
+            Endpoint::Receiver(_) => self.throttle,
+        }
+    }
+}
+
+fn bytes_in(time: Duration, rate: u64) -> u64 {
+    (rate as f64 * time.as_secs_f64()).ceil() as u64
 }
 
 impl Demand {

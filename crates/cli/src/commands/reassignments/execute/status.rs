@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use klamm_client::leadership::{ReassignEvent, ReassignReport};
+use klamm_plan::Slowdown;
 
 use crate::commands::reassignments::{by_cause, explain_stuck};
 use crate::engines::leadership::Trials;
@@ -34,6 +35,8 @@ pub(super) struct Status<'a> {
     started: Instant,
     next_line: Duration,
     samples: VecDeque<Sample>,
+    /// Whether the last line of a log had a lowered rate.
+    was_slowed: bool,
     /// The warnings of the last update, which are not repeated.
     warnings: Vec<String>,
 }
@@ -56,6 +59,7 @@ impl<'a> Status<'a> {
             started: Instant::now(),
             next_line: Duration::ZERO,
             samples: VecDeque::new(),
+            was_slowed: false,
             warnings: Vec::new(),
         }
     }
@@ -132,6 +136,7 @@ impl<'a> Status<'a> {
         } else {
             describe(self.samples[0], now)
         };
+        let slowdown = describe_slowest(&report.slowdowns);
         if self.out.can_redraw() {
             // Some terminals wrap as soon as the last column is filled.
             let width = self
@@ -141,13 +146,19 @@ impl<'a> Status<'a> {
                 .unwrap_or(usize::MAX)
                 .saturating_sub(1);
             let lines = [format!("{} {partitions}", bar(now)), bytes];
-            let lines = lines.map(|it| console::truncate_str(&it, width, "…").into_owned());
+            let lines: Vec<_> = lines
+                .iter()
+                .chain(&slowdown)
+                .map(|line| console::truncate_str(line, width, "…").into_owned())
+                .collect();
             self.out
                 .draw(&self.area.insert(Area::default()).anew(&lines));
-        } else if now.elapsed >= self.next_line {
+        } else if now.elapsed >= self.next_line || slowdown.is_some() != self.was_slowed {
+            self.was_slowed = slowdown.is_some();
+            let slowdown = slowdown.map(|text| format!("; {text}")).unwrap_or_default();
             self.next_line = now.elapsed + (now.elapsed / 4).min(MAX_INTERVAL);
             self.out.talk(&format!(
-                "{}  {partitions}; {bytes}",
+                "{}  {partitions}; {bytes}{slowdown}",
                 clock(now.elapsed.as_secs())
             ));
         }
@@ -178,6 +189,27 @@ fn describe(before: Sample, now: Sample) -> String {
         text += &format!(" in about {}", clock(left.ceil() as u64));
     }
     text
+}
+
+/// Describes the lowered rate that leaves the longest time, and counts the others.
+fn describe_slowest(slowdowns: &[Slowdown]) -> Option<String> {
+    let slowest = slowdowns
+        .iter()
+        .max_by_key(|slowdown| slowdown.time_left.unwrap_or(Duration::MAX))?;
+
+    let (topic, index) = &slowest.delayed;
+    let mut text = format!(
+        "broker {} slowed to {}/s for the producers of {topic}-{index}",
+        slowest.broker,
+        size(slowest.rate)
+    );
+    if let Some(left) = slowest.time_left {
+        text += &format!(", {} left at that rate", clock(left.as_secs()));
+    }
+    if slowdowns.len() > 1 {
+        text += &format!("; {} slowed", plural(slowdowns.len() - 1, "other broker"));
+    }
+    Some(text)
 }
 
 fn bar(

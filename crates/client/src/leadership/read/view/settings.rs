@@ -47,6 +47,7 @@ impl Settings {
         let limit = |key: &str| self.0.get(key).filter(|rate| is_limit(rate));
         let limits = [LEADER_RATE, FOLLOWER_RATE].into_iter().filter_map(limit);
         broker.throttle_sources = limits.map(source_of).collect();
+        broker.leader_rate = limit(LEADER_RATE).and(self.parse(LEADER_RATE));
         broker.follower_rate = limit(FOLLOWER_RATE).and(self.parse(FOLLOWER_RATE));
 
         // A rate in the properties file is deliberate, because no tool leaves one there.

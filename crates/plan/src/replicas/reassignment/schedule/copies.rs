@@ -8,7 +8,7 @@ use klamm_protocol::{BrokerId, SmallString};
 
 use super::focus::is_current;
 use super::{Lists, ReassignmentSchedule};
-use crate::TemporaryConfig::{Cordon, DirRate, FollowerRate, FollowerReplicas};
+use crate::TemporaryConfig::{Cordon, DirRate, FollowerRate, FollowerReplicas, LeaderRate};
 use crate::replicas::reassignment::execution::{is_writable, require_successors, validate};
 use crate::replicas::reassignment::meter::{Meter, is_internal};
 use crate::replicas::reassignment::mover::Mover;
@@ -181,6 +181,16 @@ impl ReassignmentSchedule {
     /// even if it is in the ISR. A paced run therefore throttles only the leaders, where it can.
     pub fn configs(&self, view: &View) -> ConfigValues {
         let mut configs = self.configs_of(view, self.throttled(view).collect());
+
+        // The sender of a finishing copy needs a rate too, so that the run can lower it.
+        for (name, index) in self.finishing(view) {
+            let partition = view.cluster.partition(&name, index);
+            let leader = partition.and_then(|partition| partition.leader);
+            if let Some(id) = leader.filter(|&id| view.is_configurable(id)) {
+                configs.insert(LeaderRate(id.0), self.options.throttle.to_string());
+            }
+        }
+
         configs.extend(self.dir_rates(view, Mover::is_moving));
         configs
     }
@@ -267,7 +277,8 @@ impl ReassignmentSchedule {
             let demand = self.meter.demand(view, relocation);
             let remaining = demand.remaining_bytes();
             let has_gained = self.meter.record_remaining(&relocation.id, remaining);
-            if has_gained {
+            // A lowered rate explains a pause, and a higher throttle would not end it.
+            if has_gained || self.windows.is_lowered(&demand) {
                 self.gained_at = self.now;
             }
             running.push((demand, has_gained || remaining == 0));
@@ -361,7 +372,7 @@ fn start_rank(
 }
 
 /// Counts the in-sync replicas above the min ISR. A partition with fewer than none rejects writes.
-fn spare_replicas(view: &View, relocation: &Relocation) -> isize {
+pub(super) fn spare_replicas(view: &View, relocation: &Relocation) -> isize {
     let Some(now) = relocation.partition(view) else {
         return isize::MAX;
     };
