@@ -3,6 +3,7 @@
 mod changes;
 mod dirs;
 mod focus;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;

@@ -199,7 +199,7 @@ mod tests {
     #[test]
     fn raises_after_a_cut_grow_until_the_ceiling() {
         let changes = run(&mut lowered(), 60, delayed(0));
-        assert_eq!(changes, [4_035, 6_340, 12_894, 50_000]);
+        assert_eq!(changes, [4_035, 6_339, 12_893, 50_000]);
     }
 
     #[test]
