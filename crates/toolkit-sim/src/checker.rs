@@ -29,6 +29,7 @@ mod kills;
 mod load;
 mod orders;
 mod proven;
+mod rates;
 mod recovery;
 mod refusals;
 mod relocations;
@@ -200,6 +201,7 @@ impl Checker {
         self.check_outages(cluster);
         self.check_retention(cluster);
         self.check_copies(cluster);
+        self.check_rates(cluster);
         let downtimes = cluster.spec.downtime * 2 * cluster.spec.brokers.unsigned_abs();
         if cluster.now > TIME_LIMIT + downtimes {
             self.fail(

@@ -125,6 +125,7 @@ impl Cluster {
             self.run_process(id);
         }
         self.share_throttles();
+        self.share_narrow_link();
         let mut proposals = Vec::new();
         for (&place, partition) in &mut self.partitions {
             let proposal = partition.tick(&self.nodes, self.now, &self.spec);

@@ -25,6 +25,10 @@ pub struct Report {
     pub(crate) runs: u64,
     pub(crate) elapsed: Duration,
     pub(crate) requests: u64,
+    /// The partitions for which a single run has looked up the highest timestamp.
+    pub(crate) probes: u64,
+    /// The longest time that a record has waited for its commit on a single run's narrow link.
+    pub(crate) longest_commit: Duration,
     pub(crate) milestones: BTreeMap<Milestone, u64>,
     response_bytes: usize,
     /// A hash of all requests, responses and events, with their times. It does not depend on the

@@ -142,6 +142,7 @@ pub(crate) struct ClusterSpec {
     pub(crate) denied: Option<DeniedApi>,
     pub(crate) record_bytes: u64,
     pub(crate) disks: Option<DiskSpec>,
+    pub(crate) narrow_link: Option<NarrowLink>,
     /// A broker that accepts no new replica until the operator goes back.
     pub(crate) cordoned: Option<BrokerId>,
     pub(crate) change: Change,
@@ -172,6 +173,18 @@ pub(crate) struct TopicSpec {
     pub(crate) first_broker: BrokerId,
     /// Whether each partition starts with its last replica as the leader.
     pub(crate) is_imbalanced: bool,
+}
+
+/// A broker whose copies take bandwidth from the followers of its other partitions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NarrowLink {
+    pub(crate) broker: BrokerId,
+    /// The records that the copies may take in a tick. With more, those followers fall behind.
+    pub(crate) spare_records: f64,
+    /// How long the first run takes until the operator presses Ctrl-C.
+    pub(crate) ctrl_c_after: Option<Duration>,
+    /// The `--wait` of the first run.
+    pub(crate) first_wait: Option<Duration>,
 }
 
 /// A broker with two log directories. Its replicas begin in the first one.
@@ -405,6 +418,29 @@ impl Scenario {
         scenario
     }
 
+    /// Creates a run in which broker 1 copies 1.2 GB of `t0-0`, and has 20 MB/s to spare beside the
+    /// writes to `t1-0`.
+    pub(crate) fn on_narrow_link() -> Self {
+        let command = Command::Reassign(Placement::Replace(BrokerId(3)));
+        let mut scenario = Self::new(command, &[1], &[3, 2]);
+        scenario.cluster.add_empty_broker();
+        scenario.cluster.has_append_times = true;
+        scenario.cluster.narrow_link = Some(NarrowLink {
+            broker: BrokerId(1),
+            spare_records: 4.0,
+            ctrl_c_after: None,
+            first_wait: None,
+        });
+
+        // The log grows during the prompt.
+        scenario.prompt = Duration::from_secs(150);
+        scenario.cluster.topics[0].traffic = Traffic::Ending(scenario.start() + scenario.prompt);
+        for topic in &mut scenario.cluster.topics {
+            topic.partitions = 1;
+        }
+        scenario
+    }
+
     pub(crate) fn inject(&mut self, fault: Fault, node: i32, start: Duration, seconds: u64) {
         self.faults.push(ScheduledFault {
             fault,
@@ -421,6 +457,7 @@ impl Default for ClusterSpec {
             empty_brokers: 0,
             record_bytes: 1,
             disks: None,
+            narrow_link: None,
             cordoned: None,
             has_racks: false,
             voter_count: 3,

@@ -23,6 +23,7 @@ mod rolls;
 mod sampling;
 mod standing;
 mod sweep;
+mod throttles;
 mod unclean;
 mod unread;
 

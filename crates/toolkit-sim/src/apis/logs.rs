@@ -25,6 +25,10 @@ const FINAL_EPOCH: i32 = -1;
 
 impl Handler for ListOffsetsRequest {
     fn handle(self, context: Context<'_>) -> ListOffsetsResponse {
+        let requested = self.topics.iter().flat_map(|topic| &topic.partitions);
+        let probes = requested.filter(|partition| partition.timestamp == MAX_TIMESTAMP);
+        context.cluster.report.probes += probes.count() as u64;
+
         let topics = self.topics.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|requested| {
                 let found = find_offset(&context, &topic.name, requested, self.replica_id);

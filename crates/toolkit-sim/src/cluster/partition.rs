@@ -82,6 +82,8 @@ pub(crate) struct Replica {
     pub(crate) current_at: Duration,
     /// The records that a throttled copy may fetch in this tick.
     pub(crate) allowance: Option<f64>,
+    /// Whether copies crowd the leader's link, so that the follower gets only half of the writes.
+    pub(crate) is_crowded_out: bool,
     /// Whether the log has lost records in a power loss.
     is_damaged: bool,
     /// A leader's knowledge of its followers.
@@ -314,6 +316,7 @@ impl Replica {
             in_flight: 0,
             is_damaged: false,
             allowance: None,
+            is_crowded_out: false,
         }
     }
 
@@ -350,6 +353,10 @@ impl Replica {
             && !leader.state.isr().contains(&self.broker)
         {
             end = end.min(self.log.end() + records as usize);
+        }
+        if self.is_crowded_out {
+            let is_even_tick = now.as_millis().is_multiple_of(2 * TICK.as_millis());
+            end = end.min(self.log.end() + usize::from(is_even_tick));
         }
         if is_late {
             end = std::mem::replace(&mut self.in_flight, end);

@@ -135,6 +135,48 @@ impl Cluster {
         }
     }
 
+    /// Holds back the followers of the broker's other partitions while its copies take too much.
+    pub(super) fn share_narrow_link(&mut self) {
+        let Some(link) = self.spec.narrow_link else {
+            return;
+        };
+        let is_led = |partition: &Partition| partition.state.leader() == link.broker;
+
+        let mut copied = 0.0;
+        for partition in self.partitions.values().filter(|found| is_led(found)) {
+            for replica in partition.copies().filter_map(|id| partition.replica(id)) {
+                let limit = self.spec.catch_up_rate.map_or(f64::MAX, |rate| rate as f64);
+                copied += replica.allowance.map_or(limit, f64::floor).min(limit);
+            }
+        }
+
+        for partition in self.partitions.values_mut() {
+            let is_shared = is_led(partition) && !partition.state.is_reassigning();
+            for replica in &mut partition.replicas {
+                replica.is_crowded_out = is_shared && copied > link.spare_records;
+            }
+
+            let leader = partition.replica(link.broker).filter(|_| is_shared);
+            let oldest = leader.and_then(|it| partition.append_times.get(it.high_watermark));
+            let wait = self.now - oldest.copied().unwrap_or(self.now);
+            self.report.longest_commit = self.report.longest_commit.max(wait);
+        }
+    }
+
+    /// Iterates over the leader rates that the controller has.
+    pub(crate) fn leader_rates(&self) -> impl Iterator<Item = (BrokerId, u64)> {
+        let configs = self.controller.metadata.image.configs();
+        (1..=self.spec.brokers).map(BrokerId).filter_map(|id| {
+            let rate = configs.node_value(id, Side::Leader.keys().1)?;
+            Some((id, rate.parse().ok()?))
+        })
+    }
+
+    pub(crate) fn is_throttled_by_leader(&self, partition: &Partition) -> bool {
+        self.records_per_tick(partition, partition.state.leader(), Side::Leader)
+            .is_some()
+    }
+
     /// Returns the rate of broker `id`, if it throttles its replica of `partition`.
     fn records_per_tick(&self, partition: &Partition, id: BrokerId, side: Side) -> Option<f64> {
         let configs = self.nodes[id.known()?].memory.metadata.image.configs();

@@ -220,19 +220,40 @@ impl Operator {
         // A run answers only for the moves that it can watch.
         self.world.cluster().dirs.needs_restart = false;
         reassigner.start().await?;
+        self.check_rates_raised(&reassigner);
         // The logs have also grown during the earlier runs.
         let wait = (WAIT + COPY_TIME * targets.len() as u32).max(self.world.cluster().now);
+        let link = self.world.cluster().spec.narrow_link;
+        let first_wait = (self.world.cluster().spec.narrow_link.as_mut())
+            .and_then(|link| link.first_wait.take());
+        // A copy that yields takes several times as long.
+        let wait = first_wait.unwrap_or(if link.is_some() { 3 * wait } else { wait });
+        let mut warned = reassigner.warnings().len();
         let result = reassigner.run(wait, |event| match event {
+            ReassignEvent::Progress(report) if link.is_some() => {
+                for warning in &report.warnings[warned..] {
+                    self.trace(format_args!("klamm warns: {warning}"));
+                }
+                warned = report.warnings.len();
+                for slowdown in &report.slowdowns {
+                    let (topic, index) = &slowdown.delayed;
+                    self.trace(format_args!(
+                        "klamm slows for the producers of {topic}-{index}"
+                    ));
+                }
+            }
             ReassignEvent::Progress(_) | ReassignEvent::HandOver(_) => {}
             event => self.trace(format_args!("klamm reports {event:?}")),
         });
         let Some(result) = self.until_ctrl_c(result).await else {
             self.trace("the operator presses Ctrl-C");
             reassigner.restore_throttle().await;
+            self.check_rates_raised(&reassigner);
             reassigner.stop_dir_moves().await?;
             self.check_dirs(&ReplicaDirs::new());
             return Err(Killed.into());
         };
+        self.check_rates_raised(&reassigner);
         self.note_unverified(reassigner.unverified());
         self.note_admissions(reassigner.admissions());
         self.world.check(Checker::check_taken_back);
@@ -256,12 +277,20 @@ impl Operator {
     }
 
     async fn until_ctrl_c<T>(&self, run: impl Future<Output = T>) -> Option<T> {
-        let delay =
-            (self.world.cluster().spec.disks.as_mut()).and_then(|it| it.ctrl_c_after.take());
+        let delay = {
+            let spec = &mut self.world.cluster().spec;
+            let of_disks = spec.disks.as_mut().and_then(|it| it.ctrl_c_after.take());
+            of_disks.or_else(|| spec.narrow_link.as_mut()?.ctrl_c_after.take())
+        };
         match delay {
             Some(delay) => timeout(delay, run).await.ok(),
             None => Some(run.await),
         }
+    }
+
+    fn check_rates_raised(&self, reassigner: &Reassigner<'_>) {
+        self.world
+            .check(|checker, cluster| checker.check_rates_raised(cluster, reassigner.warnings()));
     }
 
     fn check_dirs(&self, dirs: &ReplicaDirs) {
@@ -276,6 +305,7 @@ impl Operator {
         let mut options = CancelOptions::default();
         options.drain_files = self.drain_files();
         reassigner.back_out(|_| true, options).await?;
+        self.check_rates_raised(&reassigner);
         let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
         // Only the rollback file returns a replica to the broker that was cordoned.
         report.partitions.retain(|_, state| {

@@ -333,6 +333,12 @@ fn reassignments() -> Vec<Base> {
             make_old(it);
             it.cluster.defect = Some((new, BadChange::RaisesMinIsr));
         }),
+        base(
+            "reassign-narrow-link",
+            0.02,
+            &Scenario::on_narrow_link(),
+            |_| {},
+        ),
         base("reassign-dirs", 0.15, &Scenario::moving_dirs(), |_| {}),
     ];
     for (announcements, density) in [

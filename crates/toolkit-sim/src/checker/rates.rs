@@ -1,0 +1,94 @@
+//! Checks the leader rates, which a reassignment lowers while its copies delay producers.
+
+use std::time::Duration;
+
+use klamm_client::leadership::Reassigner;
+use klamm_protocol::BrokerId;
+
+use super::{Check, Checker, Finding};
+use crate::cluster::{Cluster, Partition};
+use crate::fault::Fault;
+use crate::report::Limit;
+
+/// The time for the pause between two rounds, a read of the cluster, and the change of a rate.
+const REACTION_TIME: Duration = Duration::from_secs(12);
+/// How long a fault can hold up a round after it has ended.
+const RECOVERY_TIME: Duration = Duration::from_secs(45);
+
+impl Checker {
+    /// No rate may exceed the throttle, and none below it may hold an existing replica back.
+    pub(super) fn check_rates(&mut self, cluster: &mut Cluster) {
+        // The operator changes the throttle of moves between disks.
+        if self.relocation.is_none() || cluster.spec.disks.is_some() {
+            return;
+        }
+
+        let mut findings = Vec::new();
+        for (id, rate) in cluster.leader_rates() {
+            if rate > Reassigner::DEFAULT_THROTTLE {
+                findings.push(Finding::new(format!("broker {id} exceeds the throttle")));
+            } else if rate < Reassigner::DEFAULT_THROTTLE {
+                findings.extend(self.starved_replica(cluster, id));
+            }
+        }
+        if !findings.is_empty() {
+            self.judge(cluster, Check::Relocation, findings);
+        }
+    }
+
+    /// A run has just started or ended, so every rate must be the throttle, unless a fault has
+    /// prevented that and klamm has said so.
+    pub(crate) fn check_rates_raised(&mut self, cluster: &mut Cluster, warnings: &[String]) {
+        if cluster.spec.disks.is_some() {
+            return;
+        }
+
+        let has_fault = cluster.was_disturbed_since(self.started_at);
+        let is_named = |id| {
+            let subject = format!("the lowered rate of broker {id} ");
+            warnings.iter().any(|warning| warning.contains(&subject))
+        };
+        let rates = cluster.leader_rates();
+        let lowered = rates.filter(|&(_, rate)| rate < Reassigner::DEFAULT_THROTTLE);
+        let findings = lowered.map(|(id, _)| {
+            let is_absent = !cluster.nodes[id].is_serving();
+            Finding::new(format!("broker {id} keeps a lowered rate"))
+                .explained(is_absent || has_fault && is_named(id))
+                .within(cluster.has_lost_journal.then_some(Limit::LostJournal))
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+
+    fn starved_replica(&self, cluster: &Cluster, leader: BrokerId) -> Option<Finding> {
+        let since = cluster.now.checked_sub(REACTION_TIME)?;
+        self.running_since.filter(|&started| started < since)?;
+
+        let has_lagging_replica = |partition: &Partition| {
+            partition.replicas.iter().any(|replica| {
+                let is_old = !partition.state.adding().contains(&replica.broker);
+                let has_run = cluster.nodes[replica.broker].unavailable_at < since;
+                let is_in_sync = partition.state.isr().contains(&replica.broker);
+                is_old && has_run && !is_in_sync && replica.available_at < since
+            })
+        };
+        let partition = cluster.partitions.values().find(|partition| {
+            partition.state.leader() == leader
+                && cluster.is_throttled_by_leader(partition)
+                && has_lagging_replica(partition)
+        })?;
+
+        // The restart that has made a replica lag explains nothing.
+        let mut faults = cluster.faults_since(cluster.now.saturating_sub(RECOVERY_TIME));
+        let has_fault = faults.any(|fault| fault.fault != Fault::Crash)
+            || cluster
+                .nodes
+                .iter()
+                .any(|node| node.unavailable_at >= since);
+        let finding = Finding::new(format!(
+            "a lowered rate holds back a replica of {partition}"
+        ));
+        let limit = cluster.has_lost_journal.then_some(Limit::LostJournal);
+        Some(finding.explained(has_fault).within(limit))
+    }
+}
