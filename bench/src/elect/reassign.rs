@@ -3,6 +3,11 @@
 //! Both tools get the same file and throttle, and take turns on one cluster. With a backoff of
 //! 50 ms, `--check` allows klamm the longest send of `kafka-reassign-partitions.sh`, and twice its
 //! time. For small partitions, it allows three times the time of `--no-pace`.
+//!
+//! The other scenarios copy over a shaped `link`.
+
+mod application;
+mod link;
 
 use std::num::{NonZeroU16, NonZeroUsize};
 use std::process::Command;
@@ -42,9 +47,9 @@ const POLL: Poll = Poll::within(Duration::from_secs(1_800)).every(Duration::from
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The scenarios to run [default: both]
+    /// The scenarios to run [default: all]
     scenarios: Vec<Scenario>,
-    /// The brokers' replica.fetch.backoff.ms [default: both]
+    /// In `busy` and `small`, the brokers' replica.fetch.backoff.ms [default: both]
     #[arg(long, value_delimiter = ',')]
     backoff: Vec<Backoff>,
     /// Samples of each tool
@@ -64,11 +69,31 @@ enum Scenario {
     Busy,
     /// Many idle partitions of 1 kB; the peer is `klamm reassignments --execute --no-pace`
     Small,
+    /// A peak on the sender's narrow link; the peer of this and the next three is Kafka's tool
+    Sender,
+    /// A peak on the receiver's narrow link
+    Receiver,
+    /// A steady load on the sender's narrow link
+    Steady,
+    /// Like `receiver`, with written partitions that two brokers send
+    Written,
+    /// A peak on an ample link; the peer of this and the next three is `--no-pace`
+    Ample,
+    /// No writes
+    Idle,
+    /// Like `ample`, with a follower that pauses for 2 s in every 15 s
+    Paused,
+    /// Like `ample`, with a producer whose clock is ahead, and runs at half the speed
+    Clock,
 }
 
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     namespace::enter(false)?;
-    for scenario in selected(&options.scenarios) {
+    let (retirements, shaped): (Vec<_>, Vec<_>) = selected(&options.scenarios)
+        .into_iter()
+        .partition(|scenario| matches!(scenario, Scenario::Busy | Scenario::Small));
+
+    for scenario in retirements {
         for backoff in selected(&options.backoff) {
             let setup = Setup {
                 size: Size::Even,
@@ -76,11 +101,15 @@ pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
                 fetch_wait_ms: None,
                 real_disk: false,
             };
-            match scenario {
-                Scenario::Busy => busy(options, setup, report)?,
-                Scenario::Small => small(options, setup, report)?,
+            if scenario == Scenario::Busy {
+                busy(options, setup, report)?;
+            } else {
+                small(options, setup, report)?;
             }
         }
+    }
+    if !shaped.is_empty() {
+        link::run(&shaped, options.samples.get(), report)?;
     }
     Ok(())
 }
