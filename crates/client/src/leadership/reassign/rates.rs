@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_plan::{ConfigUpdates, Slowdown};
 
-use super::regulator::replace_rate;
+use super::regulator::{Regulator, replace_rate};
 use super::{Reassigner, configs};
 use crate::BrokerId;
 use crate::leadership::read::view::{Brokers, forwarder};
@@ -24,6 +24,13 @@ impl Reassigner<'_> {
         }
         self.raise_rates(changed).await;
         self.regulator = None;
+        self.schedule.set_lowered_rates(Default::default());
+    }
+
+    /// An unpaced run has none, and so keeps a fixed rate.
+    pub(super) fn new_regulator(&self) -> Option<Regulator> {
+        let create = || Regulator::new(self.admin, self.throttle(), self.scheduled_at);
+        self.options.pace.then(create)
     }
 
     /// Returns the rates of these `brokers`, and the lowered ones in the view, to the throttle.

@@ -6,7 +6,6 @@ use std::time::Duration;
 use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
 use tokio::time::{Instant, sleep};
 
-use super::regulator::Regulator;
 use super::{CancelOptions, Cancellation, ReassignError, ReassignEvent, Reassigner};
 use crate::ClientError;
 use crate::leadership::pending;
@@ -43,10 +42,7 @@ impl Reassigner<'_> {
             return Err(LeadershipError::Unverified(item.clone()).into());
         }
 
-        if self.options.pace {
-            let regulator = Regulator::new(self.admin, self.throttle(), self.scheduled_at);
-            self.regulator = Some(regulator);
-        }
+        self.regulator = self.new_regulator();
         let started = self.start_copies(&mut |_| {}).await;
 
         // A killed run may have left a lowered rate on a broker that sends none of these copies.
@@ -68,6 +64,8 @@ impl Reassigner<'_> {
         timeout: Duration,
         mut notify: impl FnMut(ReassignEvent),
     ) -> Result<(), ReassignError> {
+        // An earlier call has ended its regulator.
+        self.regulator = self.regulator.take().or_else(|| self.new_regulator());
         if let Some(regulator) = &mut self.regulator {
             regulator.start();
         }
