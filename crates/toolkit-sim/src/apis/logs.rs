@@ -72,6 +72,15 @@ fn find_offset(
     let epoch = replica.state.leader_epoch().0;
     let offset = match (requested.timestamp, replica_id) {
         (EARLIEST_TIMESTAMP, _) => replica.log_start,
+        // A reassignment polls this, so it must not build the whole log.
+        (MAX_TIMESTAMP, _) if context.cluster.spec.has_append_times => {
+            let partition = find_partition(context, topic, requested.partition_index)?;
+            let newest = replica.log.end().checked_sub(1).map(|offset| {
+                let time = partition.append_times[offset];
+                (offset as i64, context.cluster.unix_ms(time), epoch)
+            });
+            return Ok(newest.unwrap_or(NO_RESULT));
+        }
         (timestamp @ (MAX_TIMESTAMP | 0..), _) => {
             let partition = find_partition(context, topic, requested.partition_index)?;
             let log = context.cluster.segments(partition, replica);

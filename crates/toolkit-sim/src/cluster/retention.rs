@@ -106,6 +106,12 @@ impl Cluster {
         log
     }
 
+    /// Returns the wall clock at a `time` of the run.
+    pub(crate) fn unix_ms(&self, time: Duration) -> i64 {
+        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        (now - self.now + time).as_millis() as i64
+    }
+
     /// Returns a log of one segment, whose records were appended at these `times` of the run.
     fn log_with_append_times(&self, times: &[Duration]) -> SegmentedLog {
         let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();

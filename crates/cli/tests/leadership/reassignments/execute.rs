@@ -240,6 +240,33 @@ async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn lowered_rate_of_a_killed_run_is_reported_and_raised() {
+    let mut f = Fixture::with_slow_copy().await;
+    let home = [f.expand("XDG_STATE_HOME=@state")];
+    let run = async |f: &Fixture, line: &str| {
+        finish(start_with_env(&f.line(line), f.cluster.dir(), &home)).await
+    };
+    let execute = "reassignments --execute @file --yes --wait 1ms";
+    let leader = || ConfigResource::broker(BrokerId(1));
+
+    assert_eq!(run(&f, execute).await.code, Some(1));
+    f.set_config(leader(), LEADER_RATE, "43945315").await;
+    let checked = run(&f, "check").await;
+    let row = "broker 1 copies at a lowered rate of 41.9 MiB/s instead of 47.6 MiB/s";
+    assert!(checked.stdout.contains(row), "{checked}");
+
+    let repeated = run(&f, execute).await;
+    assert!(!repeated.stderr.contains("already set"), "{repeated}");
+    f.wait_for_config(leader(), LEADER_RATE, Some("50000000"))
+        .await;
+
+    f.set_config(leader(), LEADER_RATE, "43945315").await;
+    f.cluster.heal_all();
+    run(&f, "reassignments --execute @file --yes").await;
+    f.assert_finished(&[1, 2, 3], "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancel_restores_the_configs_and_a_rerun_starts_again() {
     let mut f = Fixture::with_slow_copy().await;
     let child = f.start_until(EXECUTE, COPYING).await;
