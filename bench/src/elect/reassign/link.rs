@@ -48,8 +48,9 @@ type Topic = (&'static str, usize, &'static [[u32; 2]]);
 
 const IDLE: Topic = ("idle", 4, &[[1, 2]]);
 const WRITTEN: Topic = ("written", 4, &[[1, 2], [2, 1]]);
-const ON_SENDER: Topic = ("on-sender", 32, &[[1, 2]]);
-const ON_RECEIVER: Topic = ("on-receiver", 32, &[[2, RECEIVER]]);
+// A request has one batch for each partition. With fewer, the producer barely sustains the peak.
+const ON_SENDER: Topic = ("on-sender", 64, &[[1, 2]]);
+const ON_RECEIVER: Topic = ("on-receiver", 64, &[[2, RECEIVER]]);
 
 #[derive(Clone, Copy)]
 enum Tool {
