@@ -241,7 +241,10 @@ async fn rerun_after_a_kill_at_each_step_restores_all_configs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lowered_rate_of_a_killed_run_is_reported_and_raised() {
-    let mut f = Fixture::with_slow_copy().await;
+    // A leader that no follower of several can reach would count as hung.
+    let mut f = Fixture::new(&[&[1]]).await;
+    f.write_file(1, &[1, 2]);
+    f.cluster.part(BrokerId(1), BrokerId(2)).unwrap();
     let home = [f.expand("XDG_STATE_HOME=@state")];
     let run = async |f: &Fixture, line: &str| {
         finish(start_with_env(&f.line(line), f.cluster.dir(), &home)).await
@@ -255,6 +258,10 @@ async fn lowered_rate_of_a_killed_run_is_reported_and_raised() {
     let row = "broker 1 copies at a lowered rate of 41.9 MiB/s instead of 47.6 MiB/s";
     assert!(checked.stdout.contains(row), "{checked}");
 
+    let elsewhere = format!("{EXECUTE} --dry-run");
+    let deletion = format!("--broker 1 --delete-config {LEADER_RATE}");
+    f.expect(&elsewhere, 0, &deletion).await;
+
     let repeated = run(&f, execute).await;
     assert!(!repeated.stderr.contains("already set"), "{repeated}");
     f.wait_for_config(leader(), LEADER_RATE, Some("50000000"))
@@ -263,7 +270,7 @@ async fn lowered_rate_of_a_killed_run_is_reported_and_raised() {
     f.set_config(leader(), LEADER_RATE, "43945315").await;
     f.cluster.heal_all();
     run(&f, "reassignments --execute @file --yes").await;
-    f.assert_finished(&[1, 2, 3], "").await;
+    f.assert_finished(&[1, 2], "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{ConfigUpdates, Slowdown};
+use klamm_plan::{AdaptiveThrottle, ConfigUpdates, Slowdown, TemporaryConfig};
 
 use super::regulator::{Regulator, replace_rate};
 use super::{Reassigner, configs};
@@ -25,6 +25,19 @@ impl Reassigner<'_> {
         self.raise_rates(changed).await;
         self.regulator = None;
         self.schedule.set_lowered_rates(Default::default());
+    }
+
+    /// Returns the brokers whose [foreign](Self::foreign_rates) leader rate is one to which a run
+    /// with this throttle lowers it. That run was probably killed, and had another journal.
+    pub fn abandoned_rates(&self) -> BTreeSet<BrokerId> {
+        let throttle = AdaptiveThrottle::new(self.throttle());
+        let is_lowered = |rate| rate < self.throttle() && throttle.may_replace(rate);
+
+        let mut rates = self.foreign_rates.clone();
+        rates.retain(|config, value| {
+            matches!(config, TemporaryConfig::LeaderRate(_)) && value.parse().is_ok_and(is_lowered)
+        });
+        rates.keys().filter_map(TemporaryConfig::broker).collect()
     }
 
     /// An unpaced run has none, and so keeps a fixed rate.

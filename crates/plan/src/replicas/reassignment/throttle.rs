@@ -162,7 +162,9 @@ impl AdaptiveThrottle {
     pub fn probes(&self) -> BTreeMap<BrokerId, Vec<PartitionId>> {
         let mut probes: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, member) in &self.sample.members {
-            probes.entry(member.leader).or_default().push(id.clone());
+            if member.may_probe {
+                probes.entry(member.leader).or_default().push(id.clone());
+            }
         }
         probes
     }

@@ -149,6 +149,14 @@ impl Windows {
             && windows.all(|window| window.load.written_copies <= MAX_WRITTEN_COPIES)
     }
 
+    /// Returns the bytes that the finishing copies of each lowered sender may lack together.
+    pub(super) fn lowered_bursts(&self) -> BTreeMap<BrokerId, u64> {
+        let rates = self.lowered_rates.iter();
+        rates
+            .map(|(&id, &rate)| (id, bytes_in(BURST, rate)))
+            .collect()
+    }
+
     fn has_room(&mut self, endpoint: Endpoint, new: Load) -> bool {
         let window = *self.window(endpoint);
         let is_stalled = window.has_stalled_copy && !window.has_gaining_copy;

@@ -188,6 +188,55 @@ fn nearly_finished_copy_is_throttled_again_after_a_cut() {
 }
 
 #[test]
+fn finishing_copies_of_a_slowed_sender_share_one_burst() {
+    let mut run = Run::new(4, &[1, 2], THROTTLE / 4).to(&[1, 2, 3]);
+    assert_eq!(run.start().len(), 4);
+    for index in run.indexes() {
+        run.append(1, index, 4 - index as u64);
+    }
+    run.observe(1);
+    assert_eq!(run.schedule.finishing(&run.view).len(), 4);
+
+    let rates = [(SENDER, THROTTLE / 16)].into();
+    run.schedule.set_lowered_rates(rates);
+    assert_eq!(run.schedule.finishing(&run.view), [id(2), id(3)].into());
+}
+
+#[test]
+fn delay_behind_a_faulty_leader_is_unknown() {
+    let mut paced = Paced::lowered();
+    paced.run.view.brokers.get_mut(&SENDER).unwrap().status = BrokerStatus::Slow;
+    for _ in 0..5 {
+        paced.round();
+    }
+
+    let rate = paced.rate();
+    for _ in 0..120 {
+        paced.round();
+    }
+    assert_eq!((paced.probed(), paced.rate()), (vec![], rate));
+    assert!(rate < CEILING / 100);
+}
+
+#[test]
+fn waiting_partition_under_its_min_isr_gets_the_ceiling() {
+    let mut paced = Paced::new(3, LARGE, ConfigValues::new());
+    let run = &mut paced.run;
+    run.options.batch_size = NonZeroUsize::new(1);
+    let targets = [0, 2].map(|index| (id(index), list(&[1, 2, 3]))).into();
+    (run.plan, run.schedule) =
+        ReassignmentSchedule::new(&run.view, &run.journal, &targets, run.options).unwrap();
+    paced.starve();
+    assert!(paced.rate() < CEILING);
+
+    paced.run.view.cluster.topics.get_mut("t").unwrap().min_isr = 2;
+    paced.run.partition(2).reported_isr = list(&[1]);
+    paced.run.partition(2).offline = list(&[2]);
+    paced.starve();
+    assert_eq!(paced.rate(), CEILING);
+}
+
+#[test]
 fn lowered_rate_limits_new_copies_and_explains_a_stall() {
     let started = |rates: &[(BrokerId, u64)]| {
         let mut run = Run::new(100, &[1, 2], THROTTLE / 10).to(&[1, 2, 3]);

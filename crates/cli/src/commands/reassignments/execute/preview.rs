@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use klamm_client::leadership::Reassigner;
-use klamm_plan::{Assignment, TemporaryConfig, View};
+use klamm_plan::{Assignment, BrokerId, TemporaryConfig, View};
 
 use crate::commands::reassignments::report::list;
 use crate::commands::reassignments::volume::Volume;
@@ -80,6 +80,27 @@ fn slowest_dir_rate(reassigner: &Reassigner<'_>) -> u64 {
     rates.min().unwrap_or(reassigner.throttle())
 }
 
+fn warn_of_abandoned_rates(reassigner: &Reassigner<'_>, out: &Output) {
+    let delete = |id: BrokerId| {
+        let key = TemporaryConfig::LeaderRate(id.0).key();
+        let args = format!("--alter --broker {id} --delete-config {key}");
+        command::kafka("kafka-configs.sh", &args)
+    };
+
+    let commands: Vec<_> = reassigner
+        .abandoned_rates()
+        .into_iter()
+        .map(delete)
+        .collect();
+    if !commands.is_empty() {
+        out.warn(
+            "a killed run with another journal has probably left a lowered rate. Unless that run is \
+             still running, delete the rate, and klamm then sets its own:",
+        );
+        out.commands(&commands);
+    }
+}
+
 /// Warns of whatever weakens durability, overrides the throttle, or misplaces the leaders.
 pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     let view = reassigner.view();
@@ -134,6 +155,7 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
             .map(|(config, rate)| format!("{config} ({rate})"))
             .collect(),
     );
+    warn_of_abandoned_rates(reassigner, out);
     let copying = plan.assignments().filter(|it| !it.adding.is_empty());
     let leader = |it: &Assignment| {
         view.cluster

@@ -204,7 +204,7 @@ impl ReassignmentSchedule {
             return BTreeSet::new();
         }
 
-        let mut finishing = BTreeSet::new();
+        let mut candidates = Vec::new();
         for relocation in self.in_stage(&Stage::Copying) {
             let id = &relocation.id;
             // Without the journal, only the list of throttled replicas reveals a lowered min ISR.
@@ -218,8 +218,21 @@ impl ReassignmentSchedule {
                 && view.partition_bytes(id).is_some()
                 && self.windows.fits_into_burst(&demand)
             {
-                finishing.insert(id.clone());
+                candidates.push((demand.remaining_bytes(), demand.leader, id));
             }
+        }
+
+        // These copies run at the speed of the link, which a lowered sender cannot spare for long.
+        candidates.sort_unstable();
+        let mut bursts = self.windows.lowered_bursts();
+        let mut finishing = BTreeSet::new();
+        for (bytes, leader, id) in candidates {
+            match leader.and_then(|leader| bursts.get_mut(&leader)) {
+                Some(burst) if bytes > *burst => continue,
+                Some(burst) => *burst -= bytes,
+                None => {}
+            }
+            finishing.insert(id.clone());
         }
         finishing
     }

@@ -47,7 +47,7 @@ impl ReassignmentSchedule {
             .collect()
     }
 
-    /// Returns the brokers that must not slow down: they copy a partition that is under its min
+    /// Returns the brokers that must not slow down: they must copy a partition under its min
     /// ISR, or their rate also limits an existing replica that is catching up. A list that `lists`
     /// lacks is unknown, and so may have any replica.
     pub(crate) fn urgent_senders(&self, view: &View, lists: &ConfigUpdates) -> BTreeSet<BrokerId> {
@@ -62,8 +62,12 @@ impl ReassignmentSchedule {
             .filter(|(leader, id)| self.is_copying(id) || is_listed(*leader, id))
             .map(|(leader, _)| leader);
 
-        let under_min_isr = self
-            .in_stage(&Stage::Copying)
+        // A waiting partition needs room in its sender's window.
+        let startable = self
+            .in_stage(&Stage::Waiting)
+            .filter(|relocation| relocation.obstacle.is_none());
+        let under_min_isr = startable
+            .chain(self.in_stage(&Stage::Copying))
             .filter(|relocation| self.is_under_min_isr(view, relocation))
             .filter_map(|relocation| relocation.partition(view)?.leader);
         with_lagging_replica.chain(under_min_isr).collect()

@@ -16,7 +16,7 @@ pub(super) const QUOTA_WINDOW: Duration = Duration::from_secs(12);
 const TARGET: Duration = Duration::from_millis(750);
 /// If the delay outlasts the copy, the target doubles up to this, for [`RELAXED_TIME`].
 const MAX_TARGET: Duration = Duration::from_secs(6);
-const RELAXED_TIME: Duration = Duration::from_secs(300);
+const RELAXED_TIME: Duration = Duration::from_secs(900);
 
 const CUT_FACTOR: f64 = 0.6;
 /// The time that the producers get to catch up before the next cut.
@@ -62,6 +62,10 @@ pub(super) struct Rate {
     measured_at: Duration,
     /// Since when the delay has exceeded the target.
     late_since: Option<Duration>,
+    /// When the delay was last above the target.
+    late_at: Duration,
+    /// When the rate was last above twice the floor.
+    high_at: Duration,
     next_cut: Duration,
     next_raise: Duration,
     relaxed_until: Duration,
@@ -78,6 +82,8 @@ impl Rate {
             updated_at: now,
             measured_at: now,
             late_since: None,
+            late_at: now,
+            high_at: now,
             next_cut: now,
             next_raise: now,
             relaxed_until: now,
@@ -101,6 +107,12 @@ impl Rate {
             self.target = TARGET;
         }
 
+        // The followers' fetches of new writes count against the rate, so a copy gains only on the
+        // rest of it.
+        let floor = ladder::floor(self.ceiling).saturating_add(conditions.traffic);
+        let floor = ladder::round_up(self.ceiling, floor);
+        self.excuse_recurring_delay(conditions.delay, floor);
+
         if conditions.delay.is_some() {
             self.measured_at = now;
         }
@@ -110,10 +122,6 @@ impl Rate {
             self.next_raise = now + RAISE_INTERVAL;
         }
 
-        // The followers' fetches of new writes count against the rate, so a copy gains only on the
-        // rest of it.
-        let floor = ladder::floor(self.ceiling).saturating_add(conditions.traffic);
-        let floor = ladder::round_up(self.ceiling, floor);
         let has_credit = self.credits >= 1.0;
 
         if conditions.needs_ceiling || now >= self.measured_at + MAX_UNKNOWN_TIME {
@@ -132,8 +140,7 @@ impl Rate {
         if self.value <= floor {
             // A delay that outlasts a whole window of the quota has another cause.
             if self.late_since.is_some_and(|at| now >= at + QUOTA_WINDOW) {
-                self.target = MAX_TARGET.min(2 * self.target);
-                self.relaxed_until = now + RELAXED_TIME;
+                self.relax();
                 self.next_cut = now + CUT_INTERVAL;
             }
         } else if self.credits - 1.0 >= MIN_CREDITS {
@@ -142,6 +149,27 @@ impl Rate {
             self.raises = 0;
             self.next_cut = now + CUT_INTERVAL;
         }
+    }
+
+    /// A delay that ends, and returns although the copy has barely run, has another cause.
+    fn excuse_recurring_delay(&mut self, delay: Option<Duration>, floor: u64) {
+        let now = self.updated_at;
+        if self.value > floor.saturating_mul(2) || self.value == self.ceiling {
+            self.high_at = now;
+        }
+
+        if delay.is_some_and(|delay| self.is_late(delay)) {
+            let had_ended = now >= self.late_at + RAISE_INTERVAL;
+            self.late_at = now;
+            if had_ended && now >= self.high_at + QUOTA_WINDOW {
+                self.relax();
+            }
+        }
+    }
+
+    fn relax(&mut self) {
+        self.target = MAX_TARGET.min(2 * self.target);
+        self.relaxed_until = self.updated_at + RELAXED_TIME;
     }
 
     fn raise(&mut self) {
@@ -226,6 +254,23 @@ mod tests {
             total += rate.value;
         }
         assert!(total / 1_200 > 2_500_000, "{}", total / 1_200);
+    }
+
+    #[test]
+    fn recurring_delay_with_another_cause_costs_less_than_half_of_the_speed() {
+        for period in [10, 15, 20, 30] {
+            let mut rate = Rate::new(5_000_000, Duration::ZERO);
+            let mut total = 0;
+            for second in 1..=1_200 {
+                run(
+                    &mut rate,
+                    1,
+                    delayed(if second % period == 0 { 1_000 } else { 0 }),
+                );
+                total += rate.value;
+            }
+            assert!(total / 1_200 > 2_500_000, "{period}: {}", total / 1_200);
+        }
     }
 
     #[test]

@@ -39,14 +39,19 @@ struct Growth {
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) leader: BrokerId,
+    /// A probe takes a log's lock, so it could block a request handler of a faulty leader. The
+    /// delay is then unknown.
+    pub(super) may_probe: bool,
     pub(super) meter: DelayMeter,
 }
 
 impl Sample {
     /// Finds the written partitions in a view that has read all of them.
     pub(super) fn measure_growth(&mut self, view: &View, now: Duration) {
-        self.written
-            .retain(|_, growth| now < growth.at + WRITTEN_TIME);
+        self.written.retain(|id, growth| {
+            let is_unknown = self.members.get(id).is_some_and(|member| !member.may_probe);
+            is_unknown || now < growth.at + WRITTEN_TIME
+        });
         self.sizes
             .retain(|name, _| view.cluster.topics.contains_key(name));
 
@@ -98,7 +103,11 @@ impl Sample {
             let Some(partition) = partition.filter(|found| found.reported_isr.len() > 1) else {
                 continue;
             };
-            let Some(leader) = responding_leader(view, partition) else {
+            let may_probe = responding_leader(view, partition).is_some();
+            let is_kept = |leader: &BrokerId| {
+                may_probe || previous.get(id).is_some_and(|old| old.leader == *leader)
+            };
+            let Some(leader) = partition.leader.filter(is_kept) else {
                 continue;
             };
 
@@ -114,7 +123,14 @@ impl Sample {
             if is_chosen {
                 let member = previous.remove(id).filter(|old| old.leader == leader);
                 let meter = member.map(|old| old.meter).unwrap_or_default();
-                self.members.insert(id.clone(), Member { leader, meter });
+                self.members.insert(
+                    id.clone(),
+                    Member {
+                        leader,
+                        may_probe,
+                        meter,
+                    },
+                );
             }
         }
     }
@@ -130,7 +146,6 @@ impl Sample {
     }
 }
 
-/// A probe takes a log's lock, so it could block a request handler of any other leader.
 fn responding_leader(view: &View, partition: &Partition) -> Option<BrokerId> {
     partition
         .leader
