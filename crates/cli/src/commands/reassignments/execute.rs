@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use klamm_client::Admin;
 use klamm_client::leadership::{ReassignEvent, ReassignOptions, ReassignReport, Reassigner};
-use klamm_plan::DirMove;
+use klamm_plan::{DirMove, SettingSource, TemporaryConfig, View};
 
 use self::problems::{CONTINUE, UNFINISHED, require_reassigned, require_retention};
 use self::status::Status;
@@ -220,6 +220,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             election::show_remaining(path, &targets, &report, reassigner.view(), out);
             goal::show_last_steps(&goal, reassigner.view(), &report, args, out);
             emptied::show(&admin, &goal, reassigner.view(), out).await;
+            show_foreign_rates(&report, reassigner.view(), out);
         }
         conclude(result.map(|()| Exit::Done), shown, out)
     })
@@ -339,6 +340,28 @@ async fn wind_down(reassigner: &mut Reassigner<'_>, out: &Output) {
     }
     for warning in &reassigner.warnings()[warned..] {
         out.warn(warning);
+    }
+}
+
+/// Names the brokers that keep a rate of another tool, or of a run whose journal is lost.
+fn show_foreign_rates(report: &ReassignReport, view: &View, out: &Output) {
+    let own = report.restored.keys().chain(report.unrestored.keys());
+    let own: BTreeSet<_> = own.filter_map(TemporaryConfig::broker).collect();
+    let foreign: Vec<_> = view
+        .brokers
+        .iter()
+        .filter(|(id, broker)| {
+            broker.throttle_sources.contains(&SettingSource::Node) && !own.contains(id)
+        })
+        .map(|(id, _)| id)
+        .collect();
+
+    if !foreign.is_empty() && view.reassignments.is_empty() {
+        out.warn(&format!(
+            "these brokers keep a throttle that this run has not set: {}. Unless it is intended, run:",
+            abridged(foreign, MAX_NAMED)
+        ));
+        out.commands(&[command::klamm("reassignments --clear-throttles")]);
     }
 }
 

@@ -274,6 +274,35 @@ async fn lowered_rate_of_a_killed_run_is_reported_and_raised() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn foreign_rate_may_be_deleted_and_a_remaining_one_is_named() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    f.write_file(1, &[1, 2]);
+    f.cluster.part(BrokerId(1), BrokerId(2)).unwrap();
+    let broker = |id| ConfigResource::broker(BrokerId(id));
+    for id in [1, 3] {
+        f.set_config(broker(id), LEADER_RATE, "43945315").await;
+    }
+
+    let child = f.start_until(EXECUTE, COPYING).await;
+    let deletion = klamm_client::ConfigChange {
+        name: LEADER_RATE.into(),
+        operation: klamm_client::ConfigOperation::Delete,
+    };
+    let changes = [(broker(1), vec![deletion])].into();
+    let deleted = f
+        .admin
+        .incremental_alter_configs(&changes, Default::default());
+    deleted.await.unwrap();
+    f.wait_for_config(broker(1), LEADER_RATE, Some("50000000"))
+        .await;
+    f.cluster.heal_all();
+
+    let finished = finish(child).await;
+    assert!(!finished.stderr.contains("has reset"), "{finished}");
+    assert!(finished.stderr.contains("has not set: 3."), "{finished}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancel_restores_the_configs_and_a_rerun_starts_again() {
     let mut f = Fixture::with_slow_copy().await;
     let child = f.start_until(EXECUTE, COPYING).await;

@@ -85,7 +85,11 @@ impl Reassigner<'_> {
 
         // The cluster has accepted an unconfirmed change too, so its absence counts as a reset.
         if let Ok(()) | Err(ReassignError::Leadership(LeadershipError::Unconfirmed(_))) = result {
+            // The removal of a rate that the run has not set is no reset.
+            let recorded: BTreeSet<_> = self.file.journal().configs().collect();
             self.applied = needed;
+            self.applied
+                .retain(|config, _| config.broker().is_none() || recorded.contains(config));
             self.hand_over_rates(&updates);
         }
         result

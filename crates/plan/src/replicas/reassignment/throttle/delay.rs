@@ -5,8 +5,8 @@
 //! still uncommitted. The lowest recent age is subtracted, which removes the offset of the
 //! producer's clock.
 //!
-//! A busy link slows commits down, whereas a paused follower stops them and then catches up at
-//! once. So a delay counts only if it has outlasted a commit.
+//! A busy link slows every commit down, whereas a paused follower holds up only one. So a delay
+//! counts only as far as the previous commit has had it too.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -44,8 +44,10 @@ pub(super) struct DelayMeter {
     ages: VecDeque<(Duration, i64)>,
     /// The offset and the timestamp of each uncommitted record that was seen.
     uncommitted: Vec<(Offset, i64)>,
-    /// When the high watermark last advanced, and the lowest delay since then.
+    /// When the high watermark last advanced, and the highest delay that preceded that.
     last_commit: Option<(Duration, Duration)>,
+    /// The highest delay since then.
+    peak: Duration,
     delay: Option<Duration>,
 }
 
@@ -59,15 +61,14 @@ impl DelayMeter {
             .retain(|&(offset, _)| offset >= probe.high_watermark);
         let present = self.oldest_age(probe.sent_at);
 
-        self.delay = Some(match &mut self.last_commit {
-            Some((committed_at, lowest)) if probe.sent_at < *committed_at + MAX_COMMIT_INTERVAL => {
-                *lowest = present.min(*lowest);
-                *lowest
-            }
-            _ => Duration::ZERO,
-        });
+        let recent_commit = self
+            .last_commit
+            .filter(|&(at, _)| probe.sent_at < at + MAX_COMMIT_INTERVAL);
+        self.delay = Some(recent_commit.map_or(Duration::ZERO, |(_, peak)| peak.min(present)));
+
+        self.peak = self.peak.max(present);
         if previous.is_some_and(|previous| previous.high_watermark < probe.high_watermark) {
-            self.last_commit = Some((probe.sent_at, present));
+            self.last_commit = Some((probe.sent_at, std::mem::take(&mut self.peak)));
         }
     }
 
@@ -150,6 +151,13 @@ mod tests {
     #[test]
     fn slow_commits_count_without_timestamps() {
         assert_eq!(highest_delay(None, |index| (index, 0, index - 4)), 2_000);
+    }
+
+    #[test]
+    fn large_batches_that_each_commit_slowly_count() {
+        // Each batch arrives with fresh records, and commits whole after 2 s.
+        let batched = |index| (index / 4, index / 4 * 4 * PERIOD_MS, index / 4);
+        assert_eq!(highest_delay(Some(UNIX_MS), batched), 1_500);
     }
 
     #[test]
