@@ -335,7 +335,7 @@ fn reassignments() -> Vec<Base> {
         }),
         base(
             "reassign-narrow-link",
-            0.02,
+            0.0,
             &Scenario::on_narrow_link(),
             |_| {},
         ),
