@@ -2,6 +2,7 @@
 
 mod site;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -255,22 +256,53 @@ fn lasting_drain_in_the_file_of_the_hooks_is_restored() {
 }
 
 #[test]
-fn killed_drain_leaves_one_round_which_either_hook_puts_back() {
-    let mut interrupted_rounds = 0;
+fn few_lists_are_changed_at_a_time_and_only_briefly() {
+    for backoff_ms in [50, 1_000] {
+        let mut spec = spec(3, 3, 120);
+        spec.fetch_backoff = Duration::from_millis(backoff_ms);
+
+        Site::run(0, spec, async |site| {
+            let before = site.lists();
+            let mut changed_at = BTreeMap::new();
+            let watch = async {
+                loop {
+                    sleep(TICK / 4).await;
+                    let lists = site.lists();
+                    changed_at.retain(|id, _| lists[id] != before[id]);
+                    for (id, _) in before.iter().filter(|(id, list)| lists[*id] != **list) {
+                        let since = changed_at.entry(id.clone()).or_insert_with(Instant::now);
+                        assert!(since.elapsed() < Duration::from_secs(2), "{id:?}");
+                    }
+
+                    // With a long backoff, these forty leaders are one round.
+                    assert!(changed_at.len() <= 17 || backoff_ms > 50);
+                }
+            };
+
+            tokio::select! {
+                never = watch => never,
+                drained = site.drain_hook(HOST) => drop(drained.unwrap()),
+            }
+            assert_eq!((site.leaders(HOST), &site.lists()), (0, &before));
+        });
+    }
+}
+
+#[test]
+fn either_hook_puts_back_what_a_killed_drain_has_left() {
+    let mut interruptions = 0;
     for requests in 1.. {
         let (has_finished, changed) = Site::run(0, spec(3, 3, 9), async |site| {
             let before = site.lists();
             let has_finished = site.drain_until(HOST, DEADLINE, requests).await.is_ok();
             sleep(Duration::from_secs(1)).await;
 
-            // A small round has at most two partitions.
             let changed = count_changed(&before, &site.lists());
-            assert!(changed <= 2, "{}", site.trace());
             if changed == 0 {
                 return (has_finished, changed);
             }
 
-            if interrupted_rounds % 2 == 0 {
+            if interruptions % 2 == 0 {
                 site.drain_hook(HOST).await.unwrap();
                 assert_eq!((site.leaders(HOST), &site.lists()), (0, &before));
             }
@@ -279,12 +311,12 @@ fn killed_drain_leaves_one_round_which_either_hook_puts_back() {
             (has_finished, changed)
         });
 
-        interrupted_rounds += usize::from(changed > 0);
+        interruptions += usize::from(changed > 0);
         if has_finished {
             break;
         }
     }
-    assert!(interrupted_rounds >= 4, "{interrupted_rounds}");
+    assert!(interruptions >= 4, "{interruptions}");
 }
 
 /// The timer begins a trial of `HOST`, and a host stops at each moment of that run.
@@ -337,9 +369,9 @@ fn stop_at_any_moment_of_the_timer_demotes_nobody() {
 
 #[test]
 fn second_sweep_takes_the_leaders_that_an_election_has_returned() {
-    Site::run(0, spec(3, 3, 24), async |site| {
+    Site::run(0, spec(3, 3, 120), async |site| {
         let election = async {
-            while site.leaders(HOST) > 4 {
+            while site.leaders(HOST) > 20 {
                 sleep(TICK).await;
             }
             site.world.cluster().rebalance();
@@ -347,7 +379,7 @@ fn second_sweep_takes_the_leaders_that_an_election_has_returned() {
         };
 
         let (drained, returned) = tokio::join!(site.drain_hook(HOST), election);
-        assert!(drained.is_ok() && returned > 4, "{}", site.trace());
+        assert!(drained.is_ok() && returned > 20, "{}", site.trace());
         assert_eq!(site.leaders(HOST), 0);
     });
 }

@@ -1,8 +1,12 @@
-//! Runs one wave of a handover. The file records the wave, but only one round at a time has its
-//! temporary orders. They are put back as soon as the controller has elected, while the round still
-//! waits for its new leaders.
+//! Runs one wave of a handover. The file records the wave, but only one *group* of its rounds at a
+//! time has temporary orders. They are put back as soon as the controller has elected the group's last
+//! round, which then still waits for its new leaders.
+//!
+//! Every broker applies each reorder, so small rounds share theirs. Any other round is a group of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
 
 use klamm_plan::{Cluster, TemporaryOrder};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -19,6 +23,13 @@ use crate::raw::Route;
 use crate::{Admin, MAX_ELECTIONS_PER_REQUEST, TopicPartition, TopicSelection};
 
 type Orders = BTreeMap<TopicPartition, TemporaryOrder>;
+
+/// The number of partitions at which a group of small rounds is full.
+const GROUP_SIZE: usize = 16;
+
+/// How long a group may elect. Its lists must be back well within the time for which another host's
+/// handover [waits](super::SETTLE_TIME).
+const GROUP_TIME: Duration = Duration::from_millis(1_200);
 
 impl Handover<'_> {
     /// Hands over the first of the `open` partitions. The written ones precede the quiet ones.
@@ -54,8 +65,12 @@ impl Handover<'_> {
         pacer.begin(activity, &[open.ready, open.waiting].concat());
         pacer.report(notify);
         while !wave.is_empty() {
-            let round = pacer.split_round(&mut wave);
-            let needs_view = self.run_round(round, &orders, pacer).await?;
+            let mut group = pacer.split_round(&mut wave);
+            while pacer.has_small_rounds() && group.len() < GROUP_SIZE && !wave.is_empty() {
+                group.extend(pacer.split_round(&mut wave));
+            }
+
+            let needs_view = self.run_group(group, &orders, pacer).await?;
             pacer.report(notify);
 
             if needs_view || Instant::now() >= self.deadline.end_of_pacing {
@@ -71,29 +86,29 @@ impl Handover<'_> {
         Ok(())
     }
 
-    /// Returns whether the next round needs a new view.
-    async fn run_round(
+    /// Returns whether the next group needs a new view.
+    async fn run_group(
         &mut self,
-        mut round: Vec<LeaderChange>,
+        mut group: Vec<LeaderChange>,
         orders: &Orders,
         pacer: &mut Pacer,
     ) -> Result<bool, LeadershipError> {
         // A list that is sent long after its read could overwrite another command's change.
-        let latest = read_topics(self.admin, &round).await?;
+        let latest = read_topics(self.admin, &group).await?;
         let is_as_planned = |change: &LeaderChange| {
             find(&latest, &change.name).is_some_and(|found| {
                 found.replicas == orders[&change.name].original
                     && change.to.is_some_and(|id| found.isr.contains(&id))
             })
         };
-        let planned = round.len();
-        round.retain(is_as_planned);
-        if round.is_empty() {
+        let planned = group.len();
+        group.retain(is_as_planned);
+        if group.is_empty() {
             return Ok(true);
         }
 
         let mut requested = Orders::new();
-        for LeaderChange { name, .. } in &round {
+        for LeaderChange { name, .. } in &group {
             *self.attempts.entry(name.clone()).or_default() += 1;
             requested.insert(name.clone(), orders[name].clone());
         }
@@ -101,68 +116,102 @@ impl Handover<'_> {
         set.await?;
 
         // After a rejected reorder, an election would choose the drained broker.
-        round.retain(|change| self.outcomes[&change.name] == Outcome::Changed);
-        if round.is_empty() {
-            return Ok(true);
-        }
-
-        let needs_view = self.elect_and_put_back(&round, orders, pacer).await?;
-        Ok(needs_view || round.len() < planned)
-    }
-
-    async fn elect_and_put_back(
-        &mut self,
-        round: &[LeaderChange],
-        orders: &Orders,
-        pacer: &mut Pacer,
-    ) -> Result<bool, LeadershipError> {
-        let admin = self.admin;
-        let requested_at = pacer.request_round(admin, round, &mut self.outcomes).await;
-        let requested_at = match requested_at {
-            Ok(Some(requested_at)) => requested_at,
-            unfinished => {
-                self.lists.put_back(admin, None).await?;
-                return unfinished.map(|_| true);
-            }
-        };
+        group.retain(|change| self.outcomes[&change.name] == Outcome::Changed);
 
         // The pacer probes the preferred leaders of its view.
-        for LeaderChange { name, .. } in round {
+        for LeaderChange { name, .. } in &group {
             let cluster = &mut self.view.cluster;
             if let Some(partition) = cluster.partition_mut(&name.topic, name.partition.0) {
                 partition.replicas.clone_from(&orders[name].temporary);
             }
         }
 
-        let end = match pacer.is_paced {
-            true => self.deadline.end_of_pacing,
-            false => self.deadline.last_wave,
-        };
-        let (view, outcomes) = (&mut self.view, &mut self.outcomes);
-        let served = pacer.await_round(admin, view, round, requested_at, outcomes);
-        let put_back = async {
-            let latest = read_topics(admin, round).await.ok();
-            self.lists.put_back(admin, latest.as_ref()).await
-        };
-        let (put_back, served) = tokio::join!(put_back, timeout_at(end, served));
-
+        let mut open = group.clone();
+        let result = self.elect_and_put_back(&group, &mut open, pacer).await;
         self.lists.forecast(&mut self.view.cluster);
         self.note_handed_over();
-        put_back?;
 
-        match served {
-            Ok(Err(LeadershipError::NotServing { broker, cause })) => {
+        // These have had no election, so their sweep is still to come.
+        for LeaderChange { name, .. } in &open {
+            self.attempts
+                .entry(name.clone())
+                .and_modify(|count| *count -= 1);
+            self.outcomes.insert(name.clone(), Outcome::Pending);
+        }
+
+        match result {
+            Err(LeadershipError::NotServing { broker, cause }) => {
                 self.failed.insert(broker, cause);
                 Ok(true)
             }
-            served => served.unwrap_or(Ok(true)),
+            needs_view => Ok(needs_view? || !open.is_empty() || group.len() < planned),
         }
+    }
+
+    /// Elects the `open` partitions of `group` in rounds, for as long as it may keep its orders.
+    async fn elect_and_put_back(
+        &mut self,
+        group: &[LeaderChange],
+        open: &mut Vec<LeaderChange>,
+        pacer: &mut Pacer,
+    ) -> Result<bool, LeadershipError> {
+        let admin = self.admin;
+        let end_of_group = Instant::now() + GROUP_TIME;
+        let end_of_wait = if pacer.is_paced {
+            self.deadline.end_of_pacing
+        } else {
+            self.deadline.last_wave
+        };
+
+        while !open.is_empty() {
+            let round = if pacer.has_small_rounds() {
+                pacer.split_round(open)
+            } else {
+                std::mem::take(open)
+            };
+            let requested = pacer.request_round(admin, &round, &mut self.outcomes);
+            let requested_at = match requested.await {
+                Ok(Some(requested_at)) => requested_at,
+                unfinished => {
+                    self.lists.put_back(admin, None).await?;
+                    return unfinished.map(|_| true);
+                }
+            };
+
+            let (view, outcomes) = (&mut self.view, &mut self.outcomes);
+            let served = pacer.await_round(admin, view, &round, requested_at, outcomes);
+            let served = async { timeout_at(end_of_wait, served).await.unwrap_or(Ok(true)) };
+            let mut served = pin!(served);
+
+            let mut result = None;
+            if !open.is_empty() {
+                result = timeout_at(end_of_group, &mut served).await.ok();
+                if matches!(result, Some(Ok(false))) {
+                    continue;
+                }
+            }
+
+            let put_back = async {
+                let latest = read_topics(admin, group).await.ok();
+                self.lists.put_back(admin, latest.as_ref()).await
+            };
+            let rest_of_round = async {
+                match result {
+                    Some(result) => result,
+                    None => served.await,
+                }
+            };
+            let (put_back, needs_view) = tokio::join!(put_back, rest_of_round);
+            put_back?;
+            return needs_view;
+        }
+        Ok(true)
     }
 }
 
-/// Reads one broker's metadata of the topics of a `round`.
-async fn read_topics(admin: &Admin, round: &[LeaderChange]) -> Result<Cluster, LeadershipError> {
-    let names: BTreeSet<_> = round.iter().map(|change| &change.name.topic).collect();
+/// Reads one broker's metadata of the topics of a `group`.
+async fn read_topics(admin: &Admin, group: &[LeaderChange]) -> Result<Cluster, LeadershipError> {
+    let names: BTreeSet<_> = group.iter().map(|change| &change.name.topic).collect();
     let topics = TopicSelection::named(names.into_iter().cloned());
     read_metadata(&forwarder(admin), Route::Discovery, &topics).await
 }

@@ -146,6 +146,10 @@ impl Pacer {
         Ok(open.into_iter().map(|change| change.name).collect())
     }
 
+    pub(crate) fn has_small_rounds(&self) -> bool {
+        self.is_paced && self.schedule.rounds(self.activity).are_small(self.pacing)
+    }
+
     /// Removes the next round from the `open` changes of the wave.
     pub(crate) fn split_round(&self, open: &mut Vec<LeaderChange>) -> Vec<LeaderChange> {
         if !self.is_paced {
