@@ -2,7 +2,8 @@
 //! time has temporary orders. They are put back as soon as the controller has elected the group's last
 //! round, which then still waits for its new leaders.
 //!
-//! Every broker applies each reorder, so small rounds share theirs. Any other round is a group of its own.
+//! Every broker applies each reorder, so small rounds share theirs. Any other round is a group
+//! of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
