@@ -90,7 +90,6 @@ enum Scenario {
 pub(crate) fn run(options: &Options, report: &mut Report) -> Result<()> {
     namespace::enter(false)?;
     let (retirements, shaped): (Vec<_>, Vec<_>) = selected(&options.scenarios)
-        .into_iter()
         .partition(|scenario| matches!(scenario, Scenario::Busy | Scenario::Small));
 
     for scenario in retirements {
