@@ -345,7 +345,7 @@ fn stop_during_the_timer(replication_factor: usize, stopped: BrokerId, delay: Du
 }
 
 #[test]
-fn stop_during_the_trial_of_the_timer_demotes_nobody() {
+fn stop_during_the_trial_of_the_timer_demotes_no_broker() {
     for replication_factor in [2, 3] {
         for stopped in [HOST, PEER] {
             for seconds in [0, 3] {
@@ -357,7 +357,7 @@ fn stop_during_the_trial_of_the_timer_demotes_nobody() {
 
 #[test]
 #[ignore = "slow; `.ci/full toolkit_sim` runs it"]
-fn stop_at_any_moment_of_the_timer_demotes_nobody() {
+fn stop_at_any_moment_of_the_timer_demotes_no_broker() {
     for replication_factor in [2, 3] {
         for stopped in [1, 2, 3].map(BrokerId) {
             for step in 0..40 {

@@ -8,7 +8,7 @@
 //! 4. A second sweep takes the partitions that an election has returned.
 //!
 //! The broker will stop anyway, and Kafka then elects without a comparison or a trial. So the run
-//! tests and demotes nobody, and no other fault of the cluster stops it.
+//! tests and demotes no broker, and no other fault of the cluster stops it.
 
 mod comparison;
 mod deadline;

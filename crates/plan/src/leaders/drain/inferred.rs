@@ -52,8 +52,8 @@ impl Cluster {
                 }
             }
 
-            let nobody = BTreeSet::new();
-            if lacks_leader && !share_moves(self, broker, Covered::Demoted, &nobody).is_empty() {
+            let empty = BTreeSet::new();
+            if lacks_leader && !share_moves(self, broker, Covered::Demoted, &empty).is_empty() {
                 demoted.insert(broker, topics);
             }
         }
