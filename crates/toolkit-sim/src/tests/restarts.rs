@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use fastrand::Rng;
+use klamm_client::leadership::Outcome;
 use klamm_protocol::BrokerId;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
-use self::site::{DEADLINE, Lists, Site};
+use self::site::{DEADLINE, Incomplete, Lists, Site};
 use crate::cluster::TICK;
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{ClusterSpec, Command, Scenario};
@@ -234,6 +235,35 @@ fn harmful_broker_is_also_demoted_in_the_partitions_that_return_later() {
         assert!(site.restore_hook(HOST).await.is_err(), "{}", site.trace());
         assert!(is_last_everywhere(HOST, &site.lists()), "{}", site.trace());
     });
+}
+
+#[test]
+fn refused_restore_reports_no_partition_as_pending() {
+    let shortens_retention = Some(BadChange::ShortensRetention);
+    for defects in [
+        &[shortens_retention][..],
+        &[Some(BadChange::Compacts)],
+        &[Some(BadChange::RejectsWrites)],
+        // The correction leaves only gaps.
+        &[shortens_retention, None],
+    ] {
+        Site::run(0, spec(3, 3, 12), async |site| {
+            site.drain_hook(HOST).await.unwrap();
+            for &defect in defects {
+                site.restart_broker(HOST, defect).await;
+                sleep(Duration::from_secs(60)).await;
+            }
+
+            let case = format!("{defects:?}");
+            let error = site.restore_hook(HOST).await.expect_err(&case);
+            let Incomplete { outcomes, .. } = error.downcast_ref().unwrap();
+            assert!(is_last_everywhere(HOST, &site.lists()), "{case}");
+            assert!(
+                !outcomes.contains(&Outcome::Pending),
+                "{case}: {outcomes:?}"
+            );
+        });
+    }
 }
 
 #[test]

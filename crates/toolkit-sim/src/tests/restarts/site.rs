@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use fastrand::Rng;
 use klamm_client::leadership::plan::{Plan, State};
 use klamm_client::leadership::{
     Drain, DrainDeadline, DrainFiles, Election, ExecuteOptions, Execution, Executor, Handover,
-    PlanFile, WaveOptions, WholeCluster, read_view,
+    LeadershipError, Outcome, PlanFile, WaveOptions, WholeCluster, read_view,
 };
 use klamm_client::{Admin, BrokerId, ElectionType};
 use tokio::task::LocalSet;
@@ -32,6 +33,13 @@ pub(super) type Exit<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The replica list of each partition.
 pub(super) type Lists = BTreeMap<(String, i32), Vec<BrokerId>>;
+
+/// The failure of a run that has a report.
+#[derive(Debug)]
+pub(super) struct Incomplete {
+    error: Option<LeadershipError>,
+    pub(super) outcomes: Vec<Outcome>,
+}
 
 #[derive(Clone)]
 pub(super) struct Site {
@@ -136,8 +144,8 @@ impl Site {
 
             let drain = Drain::new([host].into());
             let mut handover = Handover::new(admin, &drain, deadline, view, Some(&mut file))?;
-            handover.run(&self.options(host), drop).await?;
-            require_complete(handover.finish())
+            let result = handover.run(&self.options(host), drop).await;
+            require_complete(result, handover.finish())
         })
         .await
     }
@@ -232,7 +240,7 @@ impl Site {
     }
 
     /// Runs a command in a process of its own, which is killed after this many `requests`.
-    async fn execute<T>(
+    pub(super) async fn execute<T>(
         &self,
         name: &str,
         requests: u64,
@@ -275,13 +283,26 @@ async fn run_plan(mut executor: Executor<'_>, options: ExecuteOptions, mut file:
     let result = executor.run_saving(options, Some(&mut file), drop).await;
     let execution = executor.finish();
     file.save(&execution.plan)?;
-    result?;
-    require_complete(execution).map(drop)
+    require_complete(result, execution).map(drop)
 }
 
-fn require_complete(execution: Execution) -> Exit<Execution> {
-    if execution.is_complete(|_, _| true) {
+fn require_complete(result: Result<(), LeadershipError>, execution: Execution) -> Exit<Execution> {
+    if result.is_ok() && execution.is_complete(|_, _| true) {
         return Ok(execution);
     }
-    Err(format!("the outcomes are {:?}", execution.outcomes).into())
+    Err(Box::new(Incomplete {
+        error: result.err(),
+        outcomes: execution.outcomes,
+    }))
 }
+
+impl fmt::Display for Incomplete {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.error {
+            Some(error) => write!(f, "{error}"),
+            None => write!(f, "the outcomes are {:?}", self.outcomes),
+        }
+    }
+}
+
+impl Error for Incomplete {}

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use klamm_plan::{Effect, Move, Operation, PartitionId};
+use klamm_plan::{Cluster, Effect, Move, Obstacle, Operation, PartitionId};
 
 use super::{ExecuteOptions, Executor};
 use crate::leadership::admission::DrainRecord;
@@ -27,6 +27,30 @@ impl Executor<'_> {
         let effect = self.plan.effect(change, &self.view.cluster);
 
         self.is_all_or_nothing || (keeps_its_places && effect == Some(Effect::ReordersFollowers))
+    }
+
+    /// Returns why a restore has not requested `change`, if a refusal of its broker is the cause.
+    /// That can end the run before it looks at any move, and the demotion then adds further ones.
+    pub(super) fn find_refusal(&self, change: &Move, after: &Cluster) -> Option<Obstacle> {
+        let has_order = |cluster: &Cluster, order: &[BrokerId]| {
+            let partition = cluster.partition(&change.topic, change.partition);
+            partition.is_some_and(|partition| partition.replicas == order)
+        };
+        let is_demoted = change.original != change.target
+            && has_order(&self.before, &change.original)
+            && has_order(after, &change.target);
+
+        self.admissions
+            .iter()
+            .filter(|refusal| refusal.is_lasting() && self.restores(refusal))
+            .filter(|refusal| change.original.contains(&refusal.broker))
+            .find_map(|refusal| {
+                if refusal.is_admitted() {
+                    is_demoted.then_some(Obstacle::Gap(refusal.broker))
+                } else {
+                    Some(Obstacle::NotAdmitted(refusal.broker))
+                }
+            })
     }
 
     /// Returns those of the `followers` that this plan restores after a refusal, and that still fail

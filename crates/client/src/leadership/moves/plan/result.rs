@@ -113,7 +113,9 @@ impl Executor<'_> {
             Step::Change { .. } => match requested {
                 Some(known @ (Outcome::Failed(_) | Outcome::Skipped(_))) => known.clone(),
                 Some(_) => Outcome::Unknown,
-                None => Outcome::Pending,
+                None => self
+                    .find_refusal(change, after)
+                    .map_or(Outcome::Pending, Outcome::Skipped),
             },
         }
     }
