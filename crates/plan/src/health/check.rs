@@ -12,6 +12,8 @@ use crate::{Cluster, Partition, Topic};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Quorum {
+    /// The leader and its epoch.
+    pub leader: Option<(BrokerId, i32)>,
     /// All voters.
     pub voters: BTreeSet<BrokerId>,
     /// The leader, and the voters that keep up with it.

@@ -6,7 +6,7 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::{RollNode, RollPhase, RollPlan, RollState};
-use crate::{PlanError, View};
+use crate::{Controllers, PlanError, View};
 
 /// The number of partitions whose leader epochs are recorded.
 const SAMPLE_SIZE: usize = 8;
@@ -19,6 +19,9 @@ pub struct ExternalRestart {
     /// Whether the node was down, so that any process which runs later is new.
     pub was_down: bool,
     led: Vec<LedPartition>,
+    /// The quorum's epoch, if the node was its leader and a dedicated controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    quorum_epoch: Option<i32>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,9 +49,12 @@ impl ExternalRestart {
             .take(SAMPLE_SIZE)
             .collect();
 
+        let leadership = quorum_leader(view).filter(|&(id, _)| id == node.id && !node.is_broker);
+
         Self {
             was_down: node.is_down(view),
             led,
+            quorum_epoch: leadership.map(|(_, epoch)| epoch),
         }
     }
 
@@ -57,10 +63,12 @@ impl ExternalRestart {
         self.all_epochs_are(Ordering::Greater, view)
     }
 
-    /// Whether the node led partitions, and none has had an election since. That disproves a
-    /// restart.
+    /// Whether the node led partitions or the quorum, and none has had an election since. That
+    /// disproves a restart.
     pub fn has_old_epochs(&self, view: &View) -> bool {
-        self.all_epochs_are(Ordering::Equal, view)
+        let has_old_quorum_epoch =
+            quorum_leader(view).is_some_and(|(_, epoch)| self.quorum_epoch == Some(epoch));
+        has_old_quorum_epoch || self.all_epochs_are(Ordering::Equal, view)
     }
 
     fn all_epochs_are(&self, expected: Ordering, view: &View) -> bool {
@@ -112,6 +120,13 @@ impl RollPlan {
         }
         node.enter(RollPhase::Starting);
         Ok(())
+    }
+}
+
+fn quorum_leader(view: &View) -> Option<(BrokerId, i32)> {
+    match &view.controllers {
+        Controllers::Quorum(quorum) => quorum.leader,
+        _ => None,
     }
 }
 

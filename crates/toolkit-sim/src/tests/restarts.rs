@@ -1,5 +1,6 @@
 //! A restart with the hooks is never worse than one without them.
 
+mod controllers;
 mod site;
 
 use std::collections::BTreeMap;

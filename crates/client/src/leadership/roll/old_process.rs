@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{ChangeKind, DrainReason, Expectation, RollNode, RollPhase};
+use klamm_plan::{ChangeKind, DrainReason, Expectation, Expectations, RollNode, RollPhase};
 
 use super::exit_proof::{Mark, Probe};
 use super::run::Run;
@@ -52,13 +52,18 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Err(self.reject_old_process(node, detail));
         }
 
+        let role = if node.is_broker {
+            "broker"
+        } else {
+            "controller"
+        };
         if let Some(reason) = self.reason_to_keep_process(node).await? {
-            self.note(id, format!("a restart of broker {id}"), reason);
+            self.note(id, format!("a restart of {role} {id}"), reason);
             return Ok(());
         }
 
         self.undo_maintenance_drain(node).await?;
-        let detail = format!("broker {id} still runs its old process, so it has not restarted");
+        let detail = format!("{role} {id} still runs its old process, so it has not restarted");
         Err(self.reject_old_process(node, detail))
     }
 
@@ -147,8 +152,17 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(None);
         }
 
+        // An expected value requires nothing of a dedicated controller.
+        let declared = &self.roll.options.expect;
+        let applies =
+            |item: &&Expectation| node.is_broker || !matches!(item, Expectation::Value(..));
+        let expect: Expectations = declared.iter().filter(applies).cloned().collect();
+        if expect.is_empty() && !declared.is_empty() {
+            let reason = "it still runs its old process, but only brokers need the expected values";
+            return Ok(Some(reason));
+        }
+
         let profile = self.await_profile(node.id).await?;
-        let expect = &self.roll.options.expect;
         if !profile.is_ok_and(|profile| expect.are_proven_by(&profile)) {
             return Ok(None);
         }

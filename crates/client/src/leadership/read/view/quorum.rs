@@ -168,6 +168,7 @@ pub fn fetch_age(quorum: &QuorumDescription, replica: &QuorumReplica) -> Option<
 impl From<&QuorumDescription> for Quorum {
     fn from(description: &QuorumDescription) -> Self {
         let mut quorum = Self::default();
+        quorum.leader = Some((description.leader, description.leader_epoch));
         for voter in &description.voters {
             quorum.voters.insert(voter.id);
             if description.is_caught_up(voter) {
