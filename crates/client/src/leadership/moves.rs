@@ -15,10 +15,14 @@ mod paced;
 pub(super) mod plan;
 mod screening;
 
-use klamm_plan::{Cluster, Partition};
+use klamm_plan::{Cluster, Move, Partition};
 
 use crate::TopicPartition;
 
 pub(super) fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
     cluster.partition(&id.topic, id.partition.0)
+}
+
+fn name_of(change: &Move) -> TopicPartition {
+    TopicPartition::new(change.topic.clone(), change.partition)
 }

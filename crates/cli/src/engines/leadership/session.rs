@@ -340,15 +340,7 @@ impl<'a> Session<'a> {
         }
         if self.args.dry_run {
             let forecast = executor.forecast(&self.options());
-            self.show(&self.report(&forecast, true))?;
-            self.advise(&forecast);
-            if plan.is_restore() && forecast.is_complete(|_, _| true) {
-                self.finish_restore(&plan, &forecast.after)?;
-            }
-            if self.is_paced {
-                let (before, after) = (&forecast.before, &forecast.after);
-                show_paced_time(admin, &forecast.view, before, after, self.out).await;
-            }
+            self.show_dry_run(admin, &plan, &forecast).await?;
             return Ok(None);
         }
         if prompts {
@@ -397,6 +389,24 @@ impl<'a> Session<'a> {
         options.drain_files = self.store.default_files();
         options.excluded_topics.clone_from(&self.excluded_topics);
         options
+    }
+
+    async fn show_dry_run(
+        &self,
+        admin: &Admin,
+        plan: &Plan,
+        forecast: &Execution,
+    ) -> Result<(), Problem> {
+        self.show(&self.report(forecast, true))?;
+        self.advise(forecast);
+        if plan.is_restore() && forecast.is_complete(|_, _| true) {
+            self.finish_restore(plan, &forecast.after)?;
+        }
+        if self.is_paced {
+            let (before, after) = (&forecast.before, &forecast.after);
+            show_paced_time(admin, &forecast.view, before, after, self.out).await;
+        }
+        Ok(())
     }
 
     async fn confirm(&self, forecast: &Execution) -> Result<(), Problem> {

@@ -27,14 +27,13 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use self::comparison::{Comparison, Findings};
 pub use self::deadline::DrainDeadline;
 use self::lists::Lists;
-use super::find;
 use super::health::{keep_lags, keep_unverified};
 use super::paced::Pacer;
+use super::{find, name_of};
 use crate::leadership::read::view::{Refresher, Scope};
 use crate::leadership::request::{abandon_connections, elect};
 use crate::leadership::{
     Drain, Event, ExecuteOptions, LeadershipError, Outcome, PlanFile, Poller, ViewOptions,
-    topic_partition,
 };
 use crate::{Admin, BrokerId, ElectionType, TopicPartition};
 
@@ -50,7 +49,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Handover<'a> {
     admin: &'a Admin,
-    brokers: BTreeSet<BrokerId>,
     deadline: DrainDeadline,
     started: Instant,
     /// Only the partitions that this run has selected.
@@ -88,18 +86,17 @@ impl<'a> Handover<'a> {
         let mut lists = Lists::new(file, &view.cluster);
         lists.forecast(&mut view.cluster);
 
-        let brokers = drain.brokers().clone();
+        let brokers = drain.brokers();
         let is_selected = |topic: &str, index| drain.is_selected(topic, index);
-        let plan = Plan::handover(&view.cluster, &brokers, is_selected)?;
+        let plan = Plan::handover(&view.cluster, brokers, is_selected)?;
         lists.record(&plan, &view.cluster);
 
-        let mut successors = Successors::new(&view.cluster, &brokers);
+        let mut successors = Successors::new(&view.cluster, brokers);
         successors.avoided.clone_from(&drain.avoided);
 
         let started = Instant::now();
         Ok(Self {
             admin,
-            brokers,
             deadline,
             started,
             findings: Findings::new(successors, lists.refusals()),
@@ -144,11 +141,14 @@ impl<'a> Handover<'a> {
         result.unwrap_or(Err(LeadershipError::DeadlinePassed))?;
         put_back?;
         self.require_serving()?;
+        if !options.strict {
+            return Ok(());
+        }
 
         let uncompared = self.find_unverified(&self.view);
         match self.view.unverified.iter().chain(&uncompared).next() {
-            Some(item) if options.strict => Err(LeadershipError::Unverified(item.clone())),
-            _ => Ok(()),
+            Some(item) => Err(LeadershipError::Unverified(item.clone())),
+            None => Ok(()),
         }
     }
 
@@ -314,10 +314,11 @@ impl<'a> Handover<'a> {
     }
 
     fn note_handed_over(&mut self) {
+        let drained = self.plan.drained();
         for change in self.plan.moves() {
             let name = name_of(change);
             let leader = find(&self.view.cluster, &name).and_then(|found| found.leader);
-            if leader.is_some_and(|id| !self.brokers.contains(&id)) {
+            if leader.is_some_and(|id| !drained.contains(&id)) {
                 self.handed_over.insert(name);
             }
         }
@@ -332,8 +333,4 @@ impl<'a> Handover<'a> {
     fn attempts(&self, name: &TopicPartition) -> usize {
         self.attempts.get(name).copied().unwrap_or_default()
     }
-}
-
-fn name_of(change: &Move) -> TopicPartition {
-    topic_partition(&change.id())
 }

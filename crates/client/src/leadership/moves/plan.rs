@@ -324,7 +324,3 @@ impl<'a> Executor<'a> {
         Ok(reading)
     }
 }
-
-fn id(change: &Move) -> TopicPartition {
-    TopicPartition::new(change.topic.clone(), change.partition)
-}

@@ -13,7 +13,7 @@ use tokio::time::timeout_at;
 
 use super::{Session, UNCHANGED};
 use crate::connect::add_fallback_server;
-use crate::engines::leadership::{Scope, conclude, execution_problem, show_paced_time};
+use crate::engines::leadership::{Scope, conclude, execution_problem};
 use crate::ui::errors::{Problem, plan_problem};
 use crate::ui::exit::Exit;
 use crate::ui::interrupt::{Interrupt, Interrupted};
@@ -63,7 +63,11 @@ impl Session<'_> {
             if self.args.dry_run || (!self.args.yes && self.out.can_ask()) {
                 let preview = async {
                     let forecast = reading(&admin, self.out, handover.forecast(&options)).await;
-                    self.preview(&admin, &forecast).await
+                    if self.args.dry_run {
+                        self.show_dry_run(&admin, &forecast.plan, &forecast).await
+                    } else {
+                        self.confirm(&forecast).await
+                    }
                 };
                 interrupt.run(UNCHANGED, within(deadline, preview)).await?;
                 if self.args.dry_run {
@@ -118,20 +122,6 @@ impl Session<'_> {
             "failed to save the plan: {cause}. This drain keeps the replica orders, so 'klamm \
              elect --all' returns the leaders without it"
         ));
-    }
-
-    async fn preview(&self, admin: &Admin, forecast: &Execution) -> Result<(), Problem> {
-        if !self.args.dry_run {
-            return self.confirm(forecast).await;
-        }
-
-        self.show(&self.report(forecast, true))?;
-        self.advise(forecast);
-        if self.is_paced {
-            let (before, after) = (&forecast.before, &forecast.after);
-            show_paced_time(admin, &forecast.view, before, after, self.out).await;
-        }
-        Ok(())
     }
 
     fn conclude_handover(

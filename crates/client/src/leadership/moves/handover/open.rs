@@ -29,6 +29,7 @@ impl Handover<'_> {
     pub(super) fn find_open(&mut self, options: &ExecuteOptions) -> Open {
         let now = Instant::now();
         let cluster = &self.view.cluster;
+        let drained = self.plan.drained();
         let awaits_lookups = !self.findings.is_complete && now < self.deadline.end_of_lookups;
         let is_awaited = |obstacle: Obstacle| {
             let wait = match obstacle {
@@ -48,7 +49,7 @@ impl Handover<'_> {
                 continue;
             };
             let mut leaders = cluster.possible_leaders(partition);
-            let from = leaders.find(|id| self.brokers.contains(id));
+            let from = leaders.find(|id| drained.contains(id));
             if from.is_none() || self.attempts(&name) == SWEEPS {
                 continue;
             }

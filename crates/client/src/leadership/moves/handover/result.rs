@@ -86,12 +86,13 @@ impl Handover<'_> {
 
     /// Describes the new leaders in `view` that have not passed a whole comparison.
     pub(super) fn find_unverified(&self, view: &View) -> Vec<Unverified> {
+        let drained = self.plan.drained();
         let elected = self.plan.moves().iter().filter_map(|change| {
             let leader = view
                 .cluster
                 .partition(&change.topic, change.partition)?
                 .leader?;
-            (!self.brokers.contains(&leader)).then(|| (change.id(), leader))
+            (!drained.contains(&leader)).then(|| (change.id(), leader))
         });
         let is_own = |(id, _): &(_, BrokerId)| {
             self.attempts.is_empty() || self.attempts.contains_key(&topic_partition(id))

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use klamm_plan::{Move, Refusal, Step};
 
-use super::{ExecuteOptions, Executor, id};
+use super::{ExecuteOptions, Executor};
 use crate::leadership::Execution;
 use crate::leadership::admission::{incoming_of, screen};
+use crate::leadership::moves::name_of;
 use crate::leadership::moves::screening::{missing_successor, objections_of, ruled_out};
 use crate::leadership::request::Outcome;
 
@@ -36,7 +37,7 @@ impl Executor<'_> {
                 && let Some(new) = after.cluster.partition_mut(&change.topic, change.partition)
             {
                 new.clone_from(old);
-                unchanged.insert(id(change), outcome);
+                unchanged.insert(name_of(change), outcome);
             } else if elect {
                 lagging_leaders.extend(self.lagging_leader(change));
             }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use klamm_plan::{Cluster, Move, Operation, Partition, Plan, State, Step, View};
 use klamm_protocol::SmallString;
 
-use super::{Executor, id};
+use super::Executor;
 use crate::TopicPartition;
 use crate::leadership::moves::batched::Work;
+use crate::leadership::moves::name_of;
 use crate::leadership::moves::screening::require_admitted;
 use crate::leadership::request::Outcome;
 use crate::leadership::{Execution, LeadershipError, postcondition};
@@ -67,7 +68,7 @@ impl Executor<'_> {
             .plan
             .moves()
             .iter()
-            .map(|change| self.outcome(change, &after, requested.get(&id(change))))
+            .map(|change| self.outcome(change, &after, requested.get(&name_of(change))))
             .collect();
 
         let mut plan = Plan::clone(&self.plan);

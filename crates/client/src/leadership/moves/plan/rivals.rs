@@ -10,8 +10,9 @@ use std::time::Duration;
 use klamm_plan::{Move, Obstacle, Operation, PartitionId, Plan, Step};
 use tokio::time::sleep;
 
-use super::{Executor, id};
+use super::Executor;
 use crate::TopicPartition;
+use crate::leadership::moves::name_of;
 use crate::leadership::{Deferral, LeadershipError, Outcome};
 
 /// A rival that is still running makes its next pass within this time. If both drains moved the same
@@ -32,7 +33,7 @@ impl Executor<'_> {
                 let Step::Change { reorder, .. } = self.step(change) else {
                     return false;
                 };
-                (reorder || change.reordered(cluster).is_some()) && !has_own_cause(&id(change))
+                (reorder || change.reordered(cluster).is_some()) && !has_own_cause(&name_of(change))
             };
             let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
             return is_drain
@@ -58,7 +59,7 @@ impl Executor<'_> {
         self.drain.is_some()
             && self.had_original_order(change)
             && change.reordered(&self.view.cluster).is_some()
-            && !self.reordered.contains(&id(change))
+            && !self.reordered.contains(&name_of(change))
     }
 
     /// Whether the partition had the original order of `change` when this run began.
@@ -76,8 +77,8 @@ impl Executor<'_> {
                     .partition(&change.topic, change.partition)
                     .map(|found| &found.replicas)
             });
-            let is_own =
-                self.was_accepted(&id(change)) && change.reordered(&self.view.cluster).is_none();
+            let is_own = self.was_accepted(&name_of(change))
+                && change.reordered(&self.view.cluster).is_none();
             before != now && !is_own
         };
         let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
@@ -175,7 +176,7 @@ impl Executor<'_> {
             };
             now.replicas[0] != before.replicas[0]
                 && now.replicas[0] != self.preferred(change)
-                && self.was_accepted(&id(change))
+                && self.was_accepted(&name_of(change))
         };
         let displaced = self.plan.moves().iter().filter(is_displaced);
         displaced.map(Move::id).collect()

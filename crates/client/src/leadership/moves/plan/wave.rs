@@ -7,7 +7,8 @@ use std::time::Duration;
 use klamm_plan::{BrokerStatus, Cluster, Move, Operation, Partition, Step};
 use tokio::task::JoinSet;
 
-use super::{Executor, id};
+use super::Executor;
+use crate::leadership::moves::name_of;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::reorder::reorder;
 use crate::leadership::request::{Outcome, elect};
@@ -79,13 +80,13 @@ impl Executor<'_> {
             let Some((reorder, elect)) = self.next_change(change) else {
                 continue;
             };
-            self.requested.remove(&id(change));
+            self.requested.remove(&name_of(change));
             if reorder {
                 let goal = self.plan.goal(change, &self.view.cluster);
-                orders.insert(id(change), Some(goal.into_owned()));
+                orders.insert(name_of(change), Some(goal.into_owned()));
             }
             if elect {
-                elections.insert(id(change));
+                elections.insert(name_of(change));
             }
         }
 
@@ -99,7 +100,7 @@ impl Executor<'_> {
         elections.retain(|id| !orders.contains_key(id) || self.was_accepted(id));
         for change in batch
             .iter()
-            .filter(|change| elections.contains(&id(change)))
+            .filter(|change| elections.contains(&name_of(change)))
         {
             self.lagging_leaders.extend(self.lagging_leader(change));
         }
@@ -121,7 +122,7 @@ impl Executor<'_> {
         let done = batch
             .iter()
             .filter(|change| self.step(change) == Step::Done);
-        if let Some(last) = done.max_by_key(|change| elections.contains(&id(change))) {
+        if let Some(last) = done.max_by_key(|change| elections.contains(&name_of(change))) {
             self.wait_for_propagation(last).await;
         }
         Ok(())
@@ -166,7 +167,7 @@ impl Executor<'_> {
             matches!(self.plan.operation(), Operation::Drain(_)) && self.plan.is_restore();
 
         let mut unconfirmed = batch.to_vec();
-        unconfirmed.retain(|change| self.was_accepted(&id(change)));
+        unconfirmed.retain(|change| self.was_accepted(&name_of(change)));
         while !unconfirmed.is_empty() {
             if !poller.tick().await {
                 return Err(LeadershipError::Unconfirmed(timeout));
@@ -189,7 +190,7 @@ impl Executor<'_> {
                     Step::Change { reorder: true, .. } => {
                         !has_new_order || !(can_repeat || change.reordered(&seen).is_some())
                     }
-                    Step::Change { .. } => elections.contains(&id(change)),
+                    Step::Change { .. } => elections.contains(&name_of(change)),
                     _ => false,
                 }
             });

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use klamm_plan::{Effect, Move, Obstacle, PartitionId, Refusals, Step, View};
 
-use super::{Executor, id};
+use super::Executor;
 use crate::leadership::moves::batched::{Expiry, Work};
 use crate::leadership::moves::health::{Stage, keep_lags, keep_unverified};
+use crate::leadership::moves::name_of;
 use crate::leadership::moves::paced::{PacedWork, Pacer};
 use crate::leadership::read::view::{Focus, Reading, Scope};
 use crate::leadership::request::Outcome;
@@ -95,7 +96,7 @@ impl Work for Executor<'_> {
             .reason_to_wait(change, &self.view.cluster)
             .filter(applies)
         else {
-            self.requested.remove(&id(change));
+            self.requested.remove(&name_of(change));
             return None;
         };
 
@@ -146,11 +147,11 @@ impl PacedWork for Executor<'_> {
 
     fn skip(&mut self, change: &Move, obstacle: Obstacle) {
         self.requested
-            .insert(id(change), Outcome::Skipped(obstacle));
+            .insert(name_of(change), Outcome::Skipped(obstacle));
     }
 
     fn has_failed(&self, change: &Move) -> bool {
-        let outcome = self.requested.get(&id(change));
+        let outcome = self.requested.get(&name_of(change));
         matches!(outcome, Some(Outcome::Failed(_) | Outcome::Skipped(_)))
             && !self.plan.is_unrelated(change, &self.view.cluster)
     }
@@ -207,12 +208,12 @@ impl PacedWork for Executor<'_> {
         let mut wave = wave.to_vec();
         wave.retain(|change| {
             // If someone else has overwritten the order, an election would choose their replica.
-            elections.contains(&id(change))
+            elections.contains(&name_of(change))
                 && self
                     .next_change(change)
                     .is_some_and(|(reorder, _)| !reorder)
         });
-        let partitions: Vec<_> = wave.iter().copied().map(id).collect();
+        let partitions: Vec<_> = wave.iter().copied().map(name_of).collect();
         for id in &partitions {
             // Until its turn, a partition is pending rather than unknown.
             self.requested.remove(id);
@@ -230,12 +231,12 @@ impl PacedWork for Executor<'_> {
         // Only the metadata can confirm the leaders that could not be probed.
         let mut unprobed = wave.clone();
         unprobed.retain(|change| {
-            self.requested.get(&id(change)) == Some(&Outcome::Changed)
+            self.requested.get(&name_of(change)) == Some(&Outcome::Changed)
                 && self.step(change) != Step::Done
         });
         self.confirm(&unprobed, &elections).await?;
 
-        wave.retain(|change| open.contains(&id(change)));
+        wave.retain(|change| open.contains(&name_of(change)));
         Ok(wave)
     }
 }
