@@ -60,7 +60,7 @@ pub use replicas::placement::{
     Assignment, BrokerUsage, DiskSpace, Filling, FullestDisk, LogDirError, PlacementObstacle,
     PlacementOptions, Rebalance, Remainder, fill_brokers, place_replicas,
 };
-pub use replicas::reassignment::{AdaptiveThrottle, CommitProbe, Slowdown};
+pub use replicas::reassignment::{AdaptiveThrottle, CommitProbe, ProbeKind, Slowdown};
 pub use replicas::reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
     ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,

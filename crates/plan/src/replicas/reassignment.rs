@@ -29,7 +29,7 @@ pub use schedule::{
     DirObstacle, DirObstacles, HandOver, MoveSupport, ReassignmentSchedule, Removal,
     ScheduleOptions, SuspendedRetention,
 };
-pub use throttle::{AdaptiveThrottle, CommitProbe, Slowdown};
+pub use throttle::{AdaptiveThrottle, CommitProbe, ProbeKind, Slowdown};
 
 use crate::{Partition, PartitionId, Reassignment, View};
 

@@ -118,7 +118,9 @@ impl Reassigner<'_> {
         if lacks_measurements && !self.warnings.iter().any(is_known) {
             let cause = match &state.failure {
                 Some(failure) => failure,
-                None => "no other replicated partition on their brokers is being written",
+                None => {
+                    "this user sees no other written partition with a follower on their brokers"
+                }
             };
             self.warnings.push(format!("{UNMEASURED}: {cause}"));
         }

@@ -136,12 +136,13 @@ async fn regulate(shared: Arc<Shared>) {
         let mut state = shared.state();
         if Instant::now() >= next_probe {
             next_probe = Instant::now() + Duration::from_millis(fastrand::u64(PROBE_INTERVAL_MS));
-            for (leader, ids) in state.throttle.probes() {
+            for (leader, kinds) in state.throttle.probes() {
                 if let Some(admin) = state.clients.get(&leader).cloned()
                     && probed.insert(leader)
                 {
                     let origin = shared.origin;
-                    probes.spawn(async move { (leader, probe(&admin, leader, ids, origin).await) });
+                    probes
+                        .spawn(async move { (leader, probe(&admin, leader, kinds, origin).await) });
                 }
             }
         }

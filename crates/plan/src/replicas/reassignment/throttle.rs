@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-pub use self::delay::CommitProbe;
+pub use self::delay::{CommitProbe, ProbeKind};
 use self::rate::{Conditions, MAX_UNKNOWN_TIME, Rate};
 use self::sample::Sample;
 use self::speed::Speedometer;
@@ -159,11 +159,12 @@ impl AdaptiveThrottle {
     }
 
     /// Returns the partitions to probe on each leader.
-    pub fn probes(&self) -> BTreeMap<BrokerId, Vec<PartitionId>> {
-        let mut probes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    pub fn probes(&self) -> BTreeMap<BrokerId, BTreeMap<PartitionId, ProbeKind>> {
+        let mut probes: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
         for (id, member) in &self.sample.members {
             if member.may_probe {
-                probes.entry(member.leader).or_default().push(id.clone());
+                let kinds = probes.entry(member.leader).or_default();
+                kinds.insert(id.clone(), member.meter.kind);
             }
         }
         probes
@@ -253,7 +254,7 @@ impl AdaptiveThrottle {
         slowdowns.collect()
     }
 
-    /// Whether producers are writing, but no delay has been measured for a while, so that the
+    /// Whether producers may be writing, but no delay has been measured for a while, so that the
     /// brokers keep the ceiling.
     pub fn lacks_measurements(&self, now: Duration) -> bool {
         let patience = if self.has_measured {
@@ -268,7 +269,8 @@ impl AdaptiveThrottle {
 
     fn note_measurements(&mut self, now: Duration) {
         let mut members = self.sample.members.values();
-        let has_writes = members.len() > 0 || self.copies.values().any(|copy| copy.traffic > 0);
+        let has_written_copy = self.copies.values().any(|copy| copy.traffic > 0);
+        let has_writes = members.len() > 0 || has_written_copy || self.sample.has_blind_spot;
         let is_measured = members.any(|member| member.meter.delay(now).is_some());
 
         let since = self.unmeasured_since.unwrap_or(now);

@@ -1,6 +1,6 @@
 //! The adaptive throttle of a run, and what follows its rates.
 
-use klamm_plan::{AdaptiveThrottle, CommitProbe, ConfigUpdates, ConfigValues};
+use klamm_plan::{AdaptiveThrottle, CommitProbe, ConfigUpdates, ConfigValues, ProbeKind};
 use klamm_protocol::Offset;
 
 use super::*;
@@ -90,7 +90,31 @@ impl Paced {
     }
 
     fn probed(&self) -> Vec<PartitionId> {
-        self.throttle.probes().into_values().flatten().collect()
+        let kinds = self.throttle.probes().into_values().flatten();
+        kinds.map(|(id, _)| id).collect()
+    }
+
+    /// Shows `t-1` with a record each second that commits in time, and returns the last kind of
+    /// probe. `newest` maps the log end to the offset and the value of the highest timestamp.
+    fn write_promptly(&mut self, seconds: u32, newest: fn(i64) -> (i64, i64)) -> ProbeKind {
+        let kind = |paced: &Self| paced.throttle.probes()[&SENDER][&id(1)];
+        for _ in 0..seconds {
+            let last = self.run.now.as_secs().cast_signed();
+            let (offset, timestamp_ms) = match kind(self) {
+                ProbeKind::MaxTimestamp => (newest(last).0, Some(newest(last).1)),
+                ProbeKind::LogEnd => (last, None),
+            };
+            let probe = CommitProbe {
+                sent_at: self.run.now,
+                received_at: self.run.now,
+                newest: Offset(offset),
+                timestamp_ms,
+                high_watermark: Offset(last),
+            };
+            self.throttle.record_probe(SENDER, &id(1), Some(probe));
+            self.round();
+        }
+        kind(self)
     }
 
     fn rate(&self) -> u64 {
@@ -117,6 +141,53 @@ fn run_says_when_only_copied_partitions_are_written() {
         assert_eq!((paced.probed(), paced.rate()), (vec![], CEILING));
         assert_eq!(paced.throttle.lacks_measurements(paced.run.now), is_written);
     }
+}
+
+#[test]
+fn run_says_when_the_written_partitions_cannot_be_sampled() {
+    let mut hidden = Paced::new(1, LARGE, ConfigValues::new());
+    let sender = hidden.run.view.brokers.get_mut(&SENDER).unwrap();
+    sender.hidden.insert(("secret".into(), 0));
+
+    let mut unreplicated = Paced::new(2, LARGE, ConfigValues::new());
+    let partition = unreplicated.run.view.cluster.partition_mut("t", 1).unwrap();
+    partition.reported_isr = list(&[1]);
+
+    for mut paced in [hidden, unreplicated] {
+        for _ in 0..10 {
+            paced.round();
+        }
+        assert_eq!(paced.probed(), []);
+        assert!(paced.throttle.lacks_measurements(paced.run.now));
+    }
+}
+
+#[test]
+fn slow_replay_lowers_the_rate_only_while_a_queue_could_explain_it() {
+    let half_speed = |last| (last, last * 500);
+    let mut paced = Paced::new(2, LARGE, ConfigValues::new());
+
+    assert_eq!(
+        paced.write_promptly(600, half_speed),
+        ProbeKind::MaxTimestamp
+    );
+    assert!(paced.rate() < CEILING);
+
+    assert_eq!(paced.write_promptly(300, half_speed), ProbeKind::LogEnd);
+    assert_eq!(paced.rate(), CEILING);
+}
+
+#[test]
+fn timestamp_from_the_future_hides_the_newest_record_only_for_a_while() {
+    let mut paced = Paced::new(2, LARGE, ConfigValues::new());
+    assert_eq!(
+        paced.write_promptly(400, |_| (0, 1 << 50)),
+        ProbeKind::LogEnd
+    );
+
+    let mut paced = Paced::new(2, LARGE, ConfigValues::new());
+    let punctual = |last| (last, last * 1_000);
+    assert_eq!(paced.write_promptly(400, punctual), ProbeKind::MaxTimestamp);
 }
 
 #[test]

@@ -7,6 +7,10 @@
 //!
 //! A busy link slows every commit down, whereas a paused follower holds up only one. So a delay
 //! counts only as far as the previous commit has had it too.
+//!
+//! Timestamps that fall further behind than a producer's queue can explain are not times of
+//! sending: they are those of a slow replay, or one from the future hides the others. From then on,
+//! a record's age counts from the probe that first sees it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,10 +21,23 @@ use klamm_protocol::Offset;
 const BASELINE_TIME: Duration = Duration::from_secs(60);
 /// A partition that commits nothing for this long waits for a fault, and not for bandwidth.
 const MAX_COMMIT_INTERVAL: Duration = Duration::from_secs(12);
+/// Exceeds the time for which a producer queues a record by default: two minutes in Java, and five
+/// in librdkafka.
+const MAX_QUEUE_TIME: Duration = Duration::from_secs(360);
 /// How long a measurement stands in for the next one.
 const VALIDITY: Duration = Duration::from_secs(3);
 /// Limits the memory for a partition that has stopped committing.
 const MAX_UNCOMMITTED: usize = 256;
+
+/// How a probe finds a partition's newest record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProbeKind {
+    /// By the highest timestamp, if the broker can look that up.
+    #[default]
+    MaxTimestamp,
+    /// By the log end offset.
+    LogEnd,
+}
 
 /// A partition's newest record, and its high watermark a moment later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +56,10 @@ pub struct CommitProbe {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DelayMeter {
+    pub(super) kind: ProbeKind,
     previous: Option<CommitProbe>,
+    /// The lowest age in milliseconds that a record has ever had.
+    lowest_age: Option<i64>,
     /// When each recent record was first seen, and its age in milliseconds at that time.
     ages: VecDeque<(Duration, i64)>,
     /// The offset and the timestamp of each uncommitted record that was seen.
@@ -53,6 +73,14 @@ pub(super) struct DelayMeter {
 
 impl DelayMeter {
     pub(super) fn record(&mut self, probe: CommitProbe) {
+        if self.has_fallen_behind(probe) {
+            *self = Self {
+                kind: ProbeKind::LogEnd,
+                ..Self::default()
+            };
+            return;
+        }
+
         let previous = self.previous.replace(probe);
         if previous.is_none_or(|previous| previous.newest != probe.newest) {
             self.add_record(probe);
@@ -82,15 +110,29 @@ impl DelayMeter {
         self.delay.filter(|_| is_current)
     }
 
+    /// Whether the partition commits records, although even its highest timestamp is too old.
+    fn has_fallen_behind(&self, probe: CommitProbe) -> bool {
+        let (Some(previous), Some(lowest_age), Some(timestamp)) =
+            (self.previous, self.lowest_age, probe.timestamp_ms)
+        else {
+            return false;
+        };
+
+        let age = millis(probe.sent_at).saturating_sub(timestamp);
+        let has_committed = previous.high_watermark < probe.high_watermark;
+        has_committed && age.saturating_sub(lowest_age) > millis(MAX_QUEUE_TIME)
+    }
+
     /// The age counts until the response, and a delay only until the request. A slow probe can thus
     /// hide a delay, but never invent one.
     fn add_record(&mut self, probe: CommitProbe) {
         let seen_at = probe.received_at;
         let timestamp = probe.timestamp_ms.unwrap_or(millis(seen_at));
+        let age = millis(seen_at).saturating_sub(timestamp);
 
         self.ages.retain(|&(at, _)| seen_at < at + BASELINE_TIME);
-        self.ages
-            .push_back((seen_at, millis(seen_at).saturating_sub(timestamp)));
+        self.ages.push_back((seen_at, age));
+        self.lowest_age = Some(self.lowest_age.map_or(age, |lowest| lowest.min(age)));
         if self.uncommitted.len() < MAX_UNCOMMITTED {
             self.uncommitted.push((probe.newest, timestamp));
         }

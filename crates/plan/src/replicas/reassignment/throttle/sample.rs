@@ -1,8 +1,8 @@
 //! Chooses the partitions whose producers stand for each broker's.
 //!
-//! Only a log that has grown between two views is probed, so an idle cluster gets no probe, and no
-//! probe reads a cold segment. A partition that is being reassigned is never probed: the throttle
-//! itself can delay its commits, and a cut would make that worse.
+//! Only a log that has grown between two views is probed, so an idle cluster gets no probe. A
+//! partition that is being reassigned is never probed: the throttle itself can delay its commits,
+//! and a cut would make that worse.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +28,8 @@ pub(super) struct Sample {
     /// The sampled partitions with a replica on each broker.
     by_broker: BTreeMap<BrokerId, Vec<PartitionId>>,
     pub(super) members: BTreeMap<PartitionId, Member>,
+    /// Whether the brokers have a hidden partition, or a written one without a follower.
+    pub(super) has_blind_spot: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -97,12 +99,20 @@ impl Sample {
 
         let mut previous = std::mem::take(&mut self.members);
         self.by_broker = brokers.iter().map(|&id| (id, Vec::new())).collect();
-        for (id, _) in candidates {
-            // Without a follower, a record is committed as soon as a probe can see it.
-            let partition = view.cluster.partition(&id.0, id.1);
-            let Some(partition) = partition.filter(|found| found.reported_isr.len() > 1) else {
+        let mut states = brokers.iter().filter_map(|id| view.brokers.get(id));
+        self.has_blind_spot = states.any(|broker| !broker.hidden.is_empty());
+
+        for (id, growth) in candidates {
+            let Some(partition) = view.cluster.partition(&id.0, id.1) else {
                 continue;
             };
+            // Without a follower, a record is committed as soon as a probe can see it.
+            if partition.reported_isr.len() <= 1 {
+                let is_watched = partition.leader.is_some_and(|id| brokers.contains(&id));
+                self.has_blind_spot |= is_watched && growth.bytes > 0;
+                continue;
+            }
+
             let may_probe = responding_leader(view, partition).is_some();
             let is_kept = |leader: &BrokerId| {
                 may_probe || previous.get(id).is_some_and(|old| old.leader == *leader)
