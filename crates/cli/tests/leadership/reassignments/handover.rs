@@ -47,7 +47,7 @@ async fn interrupted_retirement_is_visible_without_its_journal() {
     assert!(!owner.stderr.contains(UNFINISHED), "{owner}");
 
     let rebalance = klamm(&f.line("reassignments --generate --rebalance")).await;
-    for text in [UNFINISHED, "this rebalance leaves out t"] {
+    for text in [UNFINISHED, "this rebalance plans no new move for t"] {
         assert!(rebalance.stderr.contains(text), "{rebalance}");
     }
     f.expect("reassignments --execute @file --dry-run", 0, UNFINISHED)

@@ -167,7 +167,7 @@ fn warn_of_side_effects(rebalance: &Rebalance, has_moves: bool, out: &Output) {
 
     if !rebalance.unfinished_topics.is_empty() {
         let mut text = format!(
-            "because of the unfinished reassignment, this rebalance leaves out {}",
+            "because of the unfinished reassignment, this rebalance plans no new move for {}",
             abridged(&rebalance.unfinished_topics, MAX_NAMED)
         );
         if !rebalance.retiring_brokers.is_empty() {
