@@ -3,8 +3,8 @@
 
 use std::time::Instant;
 
-use klamm_client::TopicSelection;
 use klamm_client::leadership::{Outcome, observe};
+use klamm_client::{ConfigResource, TopicSelection};
 use klamm_metadata::{Operation, PatternType, Permission, ResourceType};
 use klamm_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use klamm_protocol::messages::unregister_broker::UnregisterBrokerRequest;
@@ -200,6 +200,25 @@ async fn drain_and_restore_report_missing_acl_permissions() {
         report.contains("2 failed, 2 pending") && !report.contains("unknown"),
         "{report}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn throttles_of_a_hidden_topic_are_found() {
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let properties = [
+        ("authorizer.class.name", authorizer),
+        ("allow.everyone.if.no.acl.found", "true"),
+    ];
+    let f = Fixture::with(EVEN, &properties).await;
+    f.create("secret", &[&[1, 2]]).await;
+    let list = "leader.replication.throttled.replicas";
+    f.set_config(ConfigResource::topic("secret"), list, "0:1")
+        .await;
+    f.deny(ResourceType::Topic, "secret", Operation::Describe)
+        .await;
+
+    let dry_run = "reassignments --clear-throttles --dry-run";
+    f.expect(dry_run, 0, &format!("{list}=[0:1]")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -158,13 +158,9 @@ fn resources(view: &View) -> (Vec<ConfigResource>, Vec<Unverified>) {
             unverified.push(Unverified::new(Some(id), subject, "it is down or faulty"));
         }
     }
-    resources.extend(
-        view.cluster
-            .topics
-            .keys()
-            .cloned()
-            .map(ConfigResource::topic),
-    );
+
+    let topics: BTreeSet<_> = view.topic_names().cloned().collect();
+    resources.extend(topics.into_iter().map(ConfigResource::topic));
     (resources, unverified)
 }
 
