@@ -54,6 +54,8 @@ pub struct Rebalance {
     pub unfinished_topics: BTreeSet<SmallString>,
     /// The brokers that such a reassignment may be retiring. They get no replica.
     pub retiring_brokers: BTreeSet<BrokerId>,
+    /// The brokers that the goal excludes. They get no replica, so they may stay below their share.
+    pub excluded_brokers: BTreeSet<BrokerId>,
     /// The topics with a partition of unknown size. If there is any, only the racks are repaired.
     pub unmeasured_topics: BTreeSet<SmallString>,
     /// The selected topics that the user may not describe. They only count towards the usage.
@@ -206,6 +208,7 @@ pub(crate) fn rebalance_around(
         hidden_topics: context.hidden_topics(),
         unfinished_topics: avoided.topics.clone(),
         retiring_brokers: avoided.brokers.clone(),
+        excluded_brokers: avoided.excluded.clone(),
         unrepaired_topics,
         unsettled_log_dirs: whole.with_disks(|disks| !disks.permit_moves()),
         ..Rebalance::default()

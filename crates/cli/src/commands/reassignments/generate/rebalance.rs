@@ -254,6 +254,7 @@ pub(super) fn why_empty(filling: &Filling, rebalance: &Rebalance) -> String {
 
     let is_even = rebalance.unrepaired_topics.is_empty()
         && filling.bloated_brokers.is_empty()
+        && rebalance.excluded_brokers.is_empty()
         && uneven_notes(rebalance).is_empty();
     let cause = if !rebalance.unmeasured_topics.is_empty() {
         "no rack can be repaired, and the sizes are unknown"
@@ -334,7 +335,9 @@ pub(super) fn achievements(filling: &Filling, rebalance: &Rebalance) -> String {
     ];
     let even = measures.into_iter().filter(|&(_, is_even)| is_even);
     let even: Vec<_> = even.map(|(name, _)| name).collect();
-    let covers_all = unverified(rebalance).is_empty() && rebalance.unfinished_topics.is_empty();
+    let covers_all = unverified(rebalance).is_empty()
+        && rebalance.unfinished_topics.is_empty()
+        && rebalance.excluded_brokers.is_empty();
     if !even.is_empty() && covers_all {
         text += &format!("even afterwards: {}\n", even.join(", "));
     }
@@ -367,6 +370,15 @@ mod tests {
             assert!(unverified(&rebalance)[0].reason.ends_with(": t"));
             assert!(!why_empty(&rebalance).contains("are even"));
         }
+    }
+
+    #[test]
+    fn cluster_with_an_excluded_broker_is_not_called_even() {
+        let mut rebalance = Rebalance::default();
+        rebalance.excluded_brokers.insert(klamm_client::BrokerId(3));
+
+        assert!(!why_empty(&Filling::default(), &rebalance).contains("are even"));
+        assert_eq!(achievements(&Filling::default(), &rebalance), "");
     }
 
     #[test]
