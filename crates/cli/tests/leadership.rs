@@ -272,14 +272,7 @@ impl Fixture {
 
     /// Starts a command, and waits for `text` on its standard error.
     async fn start_until(&self, command: &str, text: &str) -> Child {
-        let mut child = start(&self.line(command));
-        let mut seen = Vec::new();
-        while !String::from_utf8_lossy(&seen).contains(text) {
-            let read = child.stderr.as_mut().unwrap().read_buf(&mut seen);
-            let count = tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
-            assert!(count > 0, "{command}: {}", String::from_utf8_lossy(&seen));
-        }
-        child
+        read_until(start(&self.line(command)), text).await
     }
 
     /// Runs a command's first wave, and then stops it with a signal.
@@ -327,6 +320,17 @@ fn _runs_are_send(executor: &mut Executor<'_>, election: &mut Election<'_>) {
     is_send(executor.run(Default::default(), |_| {}));
     is_send(election.run(&[], Default::default(), |_| {}));
     is_send(election.elect(&WholeCluster, Default::default(), |_| {}));
+}
+
+/// Consumes the standard error of `child` until it has printed `text`.
+async fn read_until(mut child: Child, text: &str) -> Child {
+    let mut seen = Vec::new();
+    while !String::from_utf8_lossy(&seen).contains(text) {
+        let read = child.stderr.as_mut().unwrap().read_buf(&mut seen);
+        let count = tokio::time::timeout(PATIENCE, read).await.unwrap().unwrap();
+        assert!(count > 0, "no '{text}': {}", String::from_utf8_lossy(&seen));
+    }
+    child
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -303,6 +303,26 @@ async fn foreign_rate_may_be_deleted_and_a_remaining_one_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rate_that_another_tool_changes_during_the_copy_is_kept_and_named() {
+    let mut f = Fixture::new(&[&[1]]).await;
+    f.write_file(1, &[1, 2]);
+    f.cluster.part(BrokerId(1), BrokerId(2)).unwrap();
+    let leader = || ConfigResource::broker(BrokerId(1));
+
+    let child = f.start_until(EXECUTE, COPYING).await;
+    f.set_config(leader(), LEADER_RATE, "3000000").await;
+    let warning = format!("another tool has changed {LEADER_RATE} of broker 1");
+    let child = read_until(child, &warning).await;
+    f.cluster.heal_all();
+
+    let finished = finish(child).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(!finished.stderr.contains(&warning), "{finished}");
+    f.wait_for_config(leader(), LEADER_RATE, Some("3000000"))
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cancel_restores_the_configs_and_a_rerun_starts_again() {
     let mut f = Fixture::with_slow_copy().await;
     let child = f.start_until(EXECUTE, COPYING).await;

@@ -73,13 +73,10 @@ impl Reassigner<'_> {
                 None => "the broker is down or faulty".to_owned(),
             };
 
-            let warning = format!(
+            self.warn(format!(
                 "failed to return the lowered rate of broker {id} to the throttle: {cause}; \
                  repeat this command later"
-            );
-            if !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
+            ));
         }
     }
 

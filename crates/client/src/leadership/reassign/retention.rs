@@ -85,13 +85,10 @@ impl Reassigner<'_> {
             .collect();
 
         for (broker, cause) in causes {
-            let warning = format!(
+            self.warn(format!(
                 "broker {broker} may apply no retention or compaction to a partition, because \
                  {cause}; restart that broker"
-            );
-            if !self.warnings.contains(&warning) {
-                self.warnings.push(warning);
-            }
+            ));
         }
     }
 

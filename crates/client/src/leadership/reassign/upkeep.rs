@@ -79,6 +79,19 @@ impl Reassigner<'_> {
             timeout = evidence_timeout(self.admin);
         }
 
+        let is_replaced = |config: &TemporaryConfig| {
+            let has_changed = applied
+                .get(config)
+                .is_some_and(|own| *own != current[config]);
+            config.broker().is_some() && has_changed && !updates.contains_key(config)
+        };
+        for config in current.keys().filter(|config| is_replaced(config)) {
+            self.warn(format!(
+                "another tool has changed {config}; klamm keeps that rate, even if it delays \
+                 producers"
+            ));
+        }
+
         // The original values must be durable before they are overwritten.
         self.save(journal)?;
         let result = configs::write(self.admin, &self.view, &updates, timeout).await;

@@ -180,10 +180,7 @@ fn slow_replay_lowers_the_rate_only_while_a_queue_could_explain_it() {
 #[test]
 fn timestamp_from_the_future_hides_the_newest_record_only_for_a_while() {
     let mut paced = Paced::new(2, LARGE, ConfigValues::new());
-    assert_eq!(
-        paced.write_promptly(400, |_| (0, 1 << 50)),
-        ProbeKind::LogEnd
-    );
+    assert_eq!(paced.write_promptly(8, |_| (0, 1 << 50)), ProbeKind::LogEnd);
 
     let mut paced = Paced::new(2, LARGE, ConfigValues::new());
     let punctual = |last| (last, last * 1_000);

@@ -150,7 +150,7 @@ pub(super) fn warn(reassigner: &Reassigner<'_>, out: &Output) {
     );
     let rates = reassigner.foreign_rates().iter();
     warn(
-        "these rates are already set, and apply instead of --throttle",
+        "these rates are already set, and apply instead of --throttle, even if they delay producers",
         rates
             .map(|(config, rate)| format!("{config} ({rate})"))
             .collect(),

@@ -131,12 +131,15 @@ impl<'a> Status<'a> {
             "partition",
         );
         let partitions = format!("{} of {total} reassigned", report.completed());
+        let slowdown = describe_slowest(&report.slowdowns);
         let bytes = if report.awaits_deletion {
             "waiting until the brokers have deleted the old logs".to_owned()
-        } else {
+        } else if slowdown.is_some() {
+            // The slowdown has its own estimate, and the past minute no longer predicts anything.
             describe(self.samples[0], now)
+        } else {
+            describe(self.samples[0], now) + &estimate(self.samples[0], now)
         };
-        let slowdown = describe_slowest(&report.slowdowns);
         if self.out.can_redraw() {
             // Some terminals wrap as soon as the last column is filled.
             let width = self
@@ -173,7 +176,7 @@ impl Drop for Status<'_> {
     }
 }
 
-/// Describes the bytes, with the rate and the time left that the change since `before` shows.
+/// Describes the bytes, with the rate since `before`.
 fn describe(before: Sample, now: Sample) -> String {
     let seconds = (now.elapsed - before.elapsed).as_secs_f64();
     let mut text = format!("{} copied", size(now.copied));
@@ -181,14 +184,20 @@ fn describe(before: Sample, now: Sample) -> String {
         let rate = now.copied.saturating_sub(before.copied) as f64 / seconds;
         text += &format!(" at {}/s", size(rate as u64));
     }
-    text += &format!(", {} left to copy", size(now.remaining));
+    text + &format!(", {} left to copy", size(now.remaining))
+}
+
+/// Describes the time left that the change since `before` shows, if any.
+fn estimate(before: Sample, now: Sample) -> String {
     // The producers add to what is left, so only the net gain counts.
     let gain = before.remaining.saturating_sub(now.remaining);
-    if gain > 0 && now.remaining > 0 {
-        let left = seconds * now.remaining as f64 / gain as f64;
-        text += &format!(" in about {}", clock(left.ceil() as u64));
+    if gain == 0 || now.remaining == 0 {
+        return String::new();
     }
-    text
+
+    let seconds = (now.elapsed - before.elapsed).as_secs_f64();
+    let left = seconds * now.remaining as f64 / gain as f64;
+    format!(" in about {}", clock(left.ceil() as u64))
 }
 
 /// Describes the lowered rate that leaves the longest time, and counts the others.
@@ -261,9 +270,10 @@ mod tests {
             remaining,
         };
         let first = sample(0, 0, 1000);
-        assert_eq!(describe(first, first), "0 B copied, 1000 B left to copy");
+        let line = |now| describe(first, now) + &estimate(first, now);
+        assert_eq!(line(first), "0 B copied, 1000 B left to copy");
         assert_eq!(
-            describe(first, sample(10, 300, 900)),
+            line(sample(10, 300, 900)),
             "300 B copied at 30 B/s, 900 B left to copy in about 0:01:30"
         );
         assert_eq!(bar(sample(10, 300, 900)), "█████░░░░░░░░░░░░░░░");

@@ -8,9 +8,9 @@
 //! A busy link slows every commit down, whereas a paused follower holds up only one. So a delay
 //! counts only as far as the previous commit has had it too.
 //!
-//! Timestamps that fall further behind than a producer's queue can explain are not times of
-//! sending: they are those of a slow replay, or one from the future hides the others. From then on,
-//! a record's age counts from the probe that first sees it.
+//! Timestamps are of no use if one from the future hides the later records, or if they fall further
+//! behind than a producer's queue can explain, as in a slow replay. From then on, a record's age
+//! counts from the probe that first sees it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,6 +21,8 @@ use klamm_protocol::Offset;
 const BASELINE_TIME: Duration = Duration::from_secs(60);
 /// A partition that commits nothing for this long waits for a fault, and not for bandwidth.
 const MAX_COMMIT_INTERVAL: Duration = Duration::from_secs(12);
+/// How long later records may commit with lower timestamps, as those of another producer can.
+const MAX_HIDDEN_TIME: Duration = Duration::from_secs(5);
 /// Exceeds the time for which a producer queues a record by default: two minutes in Java, and five
 /// in librdkafka.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(360);
@@ -73,7 +75,7 @@ pub(super) struct DelayMeter {
 
 impl DelayMeter {
     pub(super) fn record(&mut self, probe: CommitProbe) {
-        if self.has_fallen_behind(probe) {
+        if self.has_useless_timestamp(probe) {
             *self = Self {
                 kind: ProbeKind::LogEnd,
                 ..Self::default()
@@ -110,17 +112,26 @@ impl DelayMeter {
         self.delay.filter(|_| is_current)
     }
 
-    /// Whether the partition commits records, although even its highest timestamp is too old.
-    fn has_fallen_behind(&self, probe: CommitProbe) -> bool {
+    fn has_useless_timestamp(&self, probe: CommitProbe) -> bool {
         let (Some(previous), Some(lowest_age), Some(timestamp)) =
             (self.previous, self.lowest_age, probe.timestamp_ms)
         else {
             return false;
         };
 
+        // A partition that is idle or blocked has an old newest record for a good reason.
+        if probe.high_watermark <= previous.high_watermark {
+            return false;
+        }
+
+        let is_stale = |&(seen_at, _): &(Duration, i64)| probe.sent_at > seen_at + MAX_HIDDEN_TIME;
+        let is_unchanged =
+            probe.newest == previous.newest && self.ages.back().is_some_and(is_stale);
+        let hides_records =
+            is_unchanged && probe.newest.0 < previous.high_watermark.0.saturating_sub(1);
+
         let age = millis(probe.sent_at).saturating_sub(timestamp);
-        let has_committed = previous.high_watermark < probe.high_watermark;
-        has_committed && age.saturating_sub(lowest_age) > millis(MAX_QUEUE_TIME)
+        hides_records || age.saturating_sub(lowest_age) > millis(MAX_QUEUE_TIME)
     }
 
     /// The age counts until the response, and a delay only until the request. A slow probe can thus
