@@ -6,7 +6,8 @@
 //! producer's clock.
 //!
 //! A busy link slows every commit down, whereas a paused follower holds up only one. So a delay
-//! counts only as far as the previous commit has had it too.
+//! counts only as far as the previous commit has had it too. Even on a full link, a probe often
+//! finds its record committed, so the age at which a record arrives counts towards that commit.
 //!
 //! Timestamps are of no use if one from the future hides the later records, or if they fall further
 //! behind than a producer's queue can explain, as in a slow replay. From then on, a record's age
@@ -144,18 +145,21 @@ impl DelayMeter {
         self.ages.retain(|&(at, _)| seen_at < at + BASELINE_TIME);
         self.ages.push_back((seen_at, age));
         self.lowest_age = Some(self.lowest_age.map_or(age, |lowest| lowest.min(age)));
+        self.peak = self.peak.max(self.above_baseline(age));
         if self.uncommitted.len() < MAX_UNCOMMITTED {
             self.uncommitted.push((probe.newest, timestamp));
         }
     }
 
     fn oldest_age(&self, now: Duration) -> Duration {
-        let baseline = self.ages.iter().map(|&(_, age)| age).min();
-        let Some((&(_, timestamp), baseline)) = self.uncommitted.first().zip(baseline) else {
+        let Some(&(_, timestamp)) = self.uncommitted.first() else {
             return Duration::ZERO;
         };
+        self.above_baseline(millis(now).saturating_sub(timestamp))
+    }
 
-        let age = millis(now).saturating_sub(timestamp);
+    fn above_baseline(&self, age: i64) -> Duration {
+        let baseline = self.ages.iter().map(|&(_, age)| age).min().unwrap_or(age);
         Duration::from_millis(age.saturating_sub(baseline).try_into().unwrap_or(0))
     }
 }
@@ -211,6 +215,18 @@ mod tests {
         // Each batch arrives with fresh records, and commits whole after 2 s.
         let batched = |index| (index / 4, index / 4 * 4 * PERIOD_MS, index / 4);
         assert_eq!(highest_delay(Some(UNIX_MS), batched), 1_500);
+    }
+
+    #[test]
+    fn queue_counts_although_most_probes_find_their_record_committed() {
+        let starving = |index| {
+            (
+                index,
+                index * PERIOD_MS / 2,
+                index + i64::from(index % 3 != 0),
+            )
+        };
+        assert_eq!(highest_delay(Some(UNIX_MS), starving), 9_500);
     }
 
     #[test]
