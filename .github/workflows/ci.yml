@@ -90,7 +90,7 @@ jobs:
       fail-fast: false
       matrix:
         suites:
-          - tests server_sim
+          - tests server_e2e server_sim
           - workstation
           - codec controller twins
           - safety
