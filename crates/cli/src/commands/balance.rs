@@ -149,18 +149,16 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         }
 
         // Leaders may have changed during the sample.
-        let mut newer = None;
         if sample.is_some() {
-            let view = read_view(admin, Default::default()).await;
-            let view = newer.insert(view.map_err(read_problem)?.for_moves());
+            let newer = read_view(admin, Default::default()).await;
+            *view = newer.map_err(read_problem)?.for_moves();
             selected = select_again(&view.cluster, &selected);
 
             if options.fix_unfinished_topics(view) {
                 notes::review_reassignment(view, out);
             }
         }
-        let latest = newer.as_ref().unwrap_or(view);
-        let cluster = &latest.cluster;
+        let cluster = &view.cluster;
 
         let may_move =
             |topic: &str, _: &_| selected.topics.contains_key(topic) && is_movable(topic);
@@ -168,7 +166,7 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
         // A balance has a choice, so it avoids even a forced broker's incomplete replicas.
         let mut unforced = execution.clone();
         unforced.overrides.brokers.clear();
-        for result in reading(admin, out, find_unfit(admin, latest, &unforced, may_move)).await {
+        for result in reading(admin, out, find_unfit(admin, view, &unforced, may_move)).await {
             notes::warn_about_avoided(&result, out);
             selected.unfit.add(&result.unfit);
         }
@@ -199,7 +197,6 @@ pub(crate) fn run(args: &BalanceArgs, out: &Output) -> Result<Exit, Problem> {
 
         Ok(Planned {
             weights,
-            view: newer,
             drained: Some(balance.drained),
             ..plan.into()
         })

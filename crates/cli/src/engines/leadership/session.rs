@@ -65,8 +65,6 @@ pub(crate) struct Planned {
     pub(crate) drain: Option<Drain<'static>>,
     /// The loads that a weighted balance has measured.
     pub(crate) weights: Option<Weights>,
-    /// The view that the plan is based on, if the planner has read a newer one.
-    pub(crate) view: Option<View>,
     /// The brokers that a new balance regards as drained.
     pub(crate) drained: Option<BTreeSet<BrokerId>>,
     /// The brokers that a new drain regards as drained, and elects only for lack of another.
@@ -80,7 +78,6 @@ impl From<Plan> for Planned {
             scope: None,
             drain: None,
             weights: None,
-            view: None,
             drained: None,
             last_resorts: BTreeSet::new(),
         }
@@ -193,31 +190,30 @@ impl<'a> Session<'a> {
 
     /// Connects to the cluster, calls `planner` to plan the leadership changes, and executes them.
     /// `planner` receives the verified view, any plan that is saved in the plan file, and the
-    /// options of the run.
+    /// options of the run. If it plans with a newer view, it must replace the given one.
     pub(crate) fn run<P, F>(mut self, planner: F) -> Result<Exit, Problem>
     where
         P: Into<Planned>,
-        F: AsyncFnOnce(&Admin, &View, Option<&Plan>, &ExecuteOptions) -> Result<P, Problem>,
+        F: AsyncFnOnce(&Admin, &mut View, Option<&Plan>, &ExecuteOptions) -> Result<P, Problem>,
     {
         crate::connect::block_on(async {
             let mut interrupt = Interrupt::new();
             let interrupted = |by| Problem::interrupted(by, UNCHANGED);
             let admin = interrupt.run(UNCHANGED, self.connect()).await?;
             let prepared = interrupt.race(async {
-                let view = self.observe(&admin).await?;
+                let mut view = self.observe(&admin).await?;
                 let read_at = Instant::now();
                 self.open_default_file(&admin, &view).await?;
                 if self.source != Source::Stored {
                     self.store.close_stale(&view.cluster);
                 }
                 let stored = self.store.stored();
-                let planned: Planned = planner(&admin, &view, stored, &self.options())
+                let planned: Planned = planner(&admin, &mut view, stored, &self.options())
                     .await?
                     .into();
                 self.scope = planned.scope;
                 self.weights = planned.weights;
                 self.last_resorts = planned.last_resorts;
-                let view = planned.view.unwrap_or(view);
                 if *planned.plan.operation() == Operation::Balance
                     && self.source != Source::Reversed
                 {

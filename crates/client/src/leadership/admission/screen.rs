@@ -95,9 +95,15 @@ pub(crate) fn is_in_outage(view: &View, name: &TopicPartition) -> bool {
 }
 
 /// Separates the partitions that are [in an outage](is_in_outage), which come last. Omits an empty
-/// group.
-pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incoming, bool)> {
+/// group. `incoming` can have every follower of a large cluster, so only an outage copies it.
+pub(crate) fn split_by_urgency<'i>(
+    view: &View,
+    incoming: &'i Incoming,
+) -> Vec<(Cow<'i, Incoming>, bool)> {
     let is_urgent = |name: &TopicPartition| is_in_outage(view, name);
+    if !incoming.is_empty() && !incoming.values().flatten().any(is_urgent) {
+        return vec![(Cow::Borrowed(incoming), false)];
+    }
 
     let mut planned = Incoming::new();
     let mut urgent = Incoming::new();
@@ -113,7 +119,8 @@ pub(crate) fn split_by_urgency(view: &View, incoming: &Incoming) -> Vec<(Incomin
         }
     }
 
-    let mut groups = vec![(planned, false), (urgent, true)];
+    let mut groups: Vec<(Cow<'_, Incoming>, _)> =
+        vec![(Cow::Owned(planned), false), (Cow::Owned(urgent), true)];
     groups.retain(|(incoming, _)| !incoming.is_empty());
     groups
 }

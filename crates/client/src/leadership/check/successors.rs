@@ -18,7 +18,8 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
     // Excluding a topic accepts its outage, but not the loss of its records.
     let view = outcome.unfiltered();
     let mut comparisons = Vec::new();
-    for (incoming, is_urgent) in split_by_urgency(view, &successors(view, &options.stop)) {
+    let successors = successors(view, &options.stop);
+    for (incoming, is_urgent) in split_by_urgency(view, &successors) {
         let rules = Rules {
             strict: false,
             overrides: options.overrides.clone(),
@@ -48,7 +49,7 @@ pub(super) async fn screen(admin: &Admin, options: &CheckOptions, outcome: &mut 
         let needs_broker_configs = options.strict && comparison.needs_broker_configs();
         take_missing_evidence(&mut comparison, &rules, outcome);
 
-        for broker in incoming.into_keys() {
+        for &broker in incoming.keys() {
             for finding in comparison.findings_about(broker) {
                 if finding.refuses(broker, &rules) {
                     finding.add_override(broker, &mut needed);

@@ -176,7 +176,7 @@ impl Reassigner<'_> {
 
             // A broker without replicas has deleted nothing.
             let mut journal = self.file.journal().clone();
-            let mut hosts = group.clone();
+            let mut hosts = Incoming::clone(&group);
             hosts.retain(|id, _| {
                 let mut partitions = view.cluster.partitions();
                 journal.refusals.contains(*id)
@@ -189,7 +189,7 @@ impl Reassigner<'_> {
 
             let needs_broker_configs = self.options.strict && comparison.needs_broker_configs();
             self.take_missing_evidence(&mut comparison);
-            for broker in group.into_keys() {
+            for &broker in group.keys() {
                 let mut result = comparison.decide(broker, &policy.rules);
                 if needs_broker_configs && !result.is_admitted() {
                     result.deferral.get_or_insert(Deferral::MissingPermission);
