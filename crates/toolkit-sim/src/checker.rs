@@ -15,7 +15,7 @@
 //!   faulty.
 //! - Under `ProvenLeader` and `UnresponsiveLeader`, the command must still fail.
 //! - `KilledTrial` applies to a roll or a reassignment if the ISR shrank before the next run was
-//!   15 s old, or while the rollback of a cordoned retirement was refused.
+//!   15 s old, while the rollback of a cordoned retirement was refused, or without the journal.
 
 mod changes;
 mod commits;

@@ -237,8 +237,10 @@ impl RelocationRules {
     /// Whether klamm was killed while a faulty broker led `partition` on trial, and the ISR shrank
     /// before the next run could act.
     fn is_abandoned(&self, cluster: &Cluster, partition: &Partition, kills: &Kills) -> bool {
+        // Only the journal says that the leader is on trial.
+        let cannot_take_back = self.is_rollback_refused || cluster.has_lost_journal;
         let is_unrescued = kills.has_abandoned(partition)
-            || self.is_rollback_refused && kills.during_trial(partition).is_some();
+            || cannot_take_back && kills.during_trial(partition).is_some();
         is_unrescued && cluster.defective_broker() == Some(partition.state.leader())
     }
 
