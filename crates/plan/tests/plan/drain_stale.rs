@@ -48,6 +48,18 @@ fn after_transfer(cluster: &Cluster) -> Cluster {
 }
 
 #[test]
+fn reassignment_that_prefers_the_drained_broker_leaves_the_rest_to_its_restore() {
+    let before = cluster(4, &[&[1, 2, 3], &[2, 1, 3], &[3, 4, 2], &[4, 3, 2]]);
+    let (mut plan, mut after) = drained(&before, 1);
+    after.partition_mut("t", 0).unwrap().replicas = ids(&[1, 2, 4]);
+    assert!(!is_stale(&plan, &after));
+
+    let restored = restore(&mut plan, &after);
+    let replicas = &restored.partition("t", 1).unwrap().replicas;
+    assert_eq!(*replicas, before.partition("t", 1).unwrap().replicas);
+}
+
+#[test]
 fn late_restore_after_a_balance_does_not_overload_the_broker() {
     let mut ended = 0;
     for seed in 0..200 {

@@ -208,25 +208,18 @@ impl Checker {
             |it: &&Partition| it.reassigned_at.is_none() && !has_order(it, &it.assignment);
         let reordered = cluster.partitions.values().filter(is_reordered);
 
-        let is_preferred_by_another_tool = |id: BrokerId| {
-            let mut partitions = cluster.partitions.values();
-            partitions.any(|it| it.reassigned_at.is_some() && it.state.replicas()[0] == id)
-        };
-
         let findings = reordered
             .map(|it| {
-                let (original, replicas) = (it.assignment[0], it.state.replicas());
-                let last = replicas[replicas.len() - 1];
+                let original = it.assignment[0];
+                let is_last = it.state.replicas().last() == Some(&original);
 
                 // A restore does not prefer a broker that has stopped since the drain.
                 let is_first_down = !cluster.nodes[original].is_serving();
-                // A stale file closes without a change, and only preferred leaders are promised.
-                let is_stale = replicas[0] == original && is_preferred_by_another_tool(last);
                 // A roll leaves a successor that it has refused last, until that broker's restore.
-                let is_demoted = last == original && cluster.has_lower_limit(original);
+                let is_demoted = is_last && cluster.has_lower_limit(original);
 
                 Finding::new(format!("{it} is still reordered"))
-                    .explained(is_first_down || is_stale || is_demoted)
+                    .explained(is_first_down || is_demoted)
             })
             .collect();
         self.judge(cluster, Check::Success, findings);

@@ -179,7 +179,17 @@ impl Plan {
             && self.unselected_leaders == 0
             && self.leader_moves(broker).all(was_made);
 
-        took_all && baseline.is_regained(broker, cluster)
+        // A reassignment from an older file can prefer the broker again, but is no restore.
+        let is_reassigned = |change: &&Move| {
+            let partition = cluster.partition(&change.topic, change.partition);
+            change.with_same_replicas(cluster).is_none()
+                && partition.is_some_and(|partition| partition.replicas.first() == Some(&broker))
+        };
+        let reassigned = self.leader_moves(broker).filter(is_reassigned).count();
+
+        took_all
+            && baseline.is_regained(broker, cluster)
+            && baseline.count_leaders(broker, cluster) > reassigned
     }
 
     /// Returns the partitions that an unlimited restore would give back to `broker`.
