@@ -72,7 +72,11 @@ impl Checker {
             _ if cluster.spec.access == Access::Tunnel => true,
             None if warning.subject == format!("the values of {SECRET_KEY}") => true,
             // Another host has restored the broker, and only that one knows of its copy.
-            None if warning.reason.contains("restored elsewhere") => self.has_restored_compaction,
+            None if warning.reason.contains("restored elsewhere") => {
+                // The restore of a plan file does not report to the checker.
+                let compacts = matches!(cluster.spec.defect, Some((_, BadChange::Compacts)));
+                self.has_restored_compaction || compacts && cluster.defective_broker().is_none()
+            }
             // The reassignment may have ended before this run began.
             None if warning.reason.contains("the replica set has changed") => cluster
                 .partitions
