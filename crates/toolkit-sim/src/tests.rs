@@ -105,7 +105,8 @@ fn regression_seeds_pass() {
         // The operator has excluded the only topic of a broker that is written, so it has no trial.
         9_305_021,
         // A correction must begin with an isolated leader, and not with the follower it strands.
-        9_308_261, // Another tool's reassignment prefers the drained broker again.
+        9_308_261,
+        // Another tool's reassignment prefers the drained broker again, which is no restore of it.
         9_201_233, 9_307_582,
     ] {
         let report = crate::run(seed);
