@@ -41,7 +41,7 @@ fn lacks_descriptor(error: &io::Error) -> bool {
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
-    use std::sync::Arc;
+    use std::sync::{Arc, Mutex};
 
     use klamm_protocol::Offset;
 
@@ -50,8 +50,12 @@ mod tests {
     use crate::names::Kind;
     use crate::storage::OsDir;
 
+    /// A retry evicts files from every cache of the process, also from that of another test.
+    static EVICTION: Mutex<()> = Mutex::new(());
+
     #[test]
     fn log_closes_cached_segment_files_and_retries_on_emfile() {
+        let _exclusive = EVICTION.lock();
         let temporary = tempfile::tempdir().unwrap();
         let dir = OsDir::open(temporary.path()).unwrap();
         let log = LogFiles::new(dir, OpenFiles::new(9));
@@ -73,6 +77,7 @@ mod tests {
 
     #[test]
     fn enfile_is_retried_until_a_file_descriptor_is_available() {
+        let _exclusive = EVICTION.lock();
         let tries = Cell::new(0);
         let done = with_descriptor(|| {
             tries.set(tries.get() + 1);
