@@ -240,11 +240,21 @@ fn interrupted_trial_earns_no_promotion() {
 
 #[test]
 fn untested_broker_replaces_no_faulty_leader() {
-    let mut run = copied();
-    run.view.brokers.get_mut(&BrokerId(1)).unwrap().status = BrokerStatus::Silent;
-    assert_eq!((run.next_leaders(), run.removals()), (vec![], vec![]));
-    run.schedule.record_hand_over(ids(&[4]), run.now);
-    assert_eq!(run.next_leaders(), list(&[4]));
+    for (status, is_refusing) in [
+        (BrokerStatus::Silent, false),
+        (BrokerStatus::Stale, false),
+        (BrokerStatus::Unreachable, true),
+    ] {
+        let mut run = copied();
+        let leader = run.view.brokers.get_mut(&BrokerId(1)).unwrap();
+        (leader.status, leader.is_refusing) = (status, is_refusing);
+
+        let steps = (run.next_leaders(), run.removals());
+        assert_eq!(steps, (vec![], vec![]), "{status:?}");
+
+        run.schedule.record_hand_over(ids(&[4]), run.now);
+        assert_eq!(run.next_leaders(), list(&[4]), "{status:?}");
+    }
 }
 
 #[test]

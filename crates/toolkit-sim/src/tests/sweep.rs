@@ -122,6 +122,7 @@ fn regression_cases_pass() {
         "recover/8/ControllerCut-3-late",
         "reassign-CutsLink/42/Kill-Continue",
         "reassign-batch/24/Pause-2-late",
+        "reassign-Isolates/14/ClosedPort-1-early",
         "reassign-RejectsWrites/20/Crash-1-early",
         "reassign-RejectsWrites/19/LostJournal",
         "retire-cordoned-Isolates/20/Kill-Undo",

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::HandOver;
+use klamm_plan::{HandOver, Partition};
 use tokio::time::Instant;
 
 use super::{ReassignError, ReassignEvent, Reassigner};
@@ -149,13 +149,16 @@ impl Reassigner<'_> {
 
     /// Records the admissions of a hand-over, and the brokers that need no further trial.
     fn record(&mut self, execution: Execution) {
+        // A leader that has failed meanwhile was replaced without an admission.
+        let view = &execution.view;
+        let has_kept_working = |before: &Partition| {
+            before.leader.is_some_and(|id| view.is_usable(id)) && !view.needs_new_leader(before)
+        };
+
         let mut admitted = BTreeSet::new();
         for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
             let before = execution.before.partition(&change.topic, change.partition);
-            let old_leader = before.and_then(|partition| partition.leader);
-            // A leader that has failed meanwhile was replaced without an admission.
-            let is_old_leader_usable = old_leader.is_some_and(|id| execution.view.is_usable(id));
-            if *outcome == Outcome::Changed && is_old_leader_usable {
+            if *outcome == Outcome::Changed && before.is_some_and(has_kept_working) {
                 admitted.insert(change.target[0]);
             }
         }

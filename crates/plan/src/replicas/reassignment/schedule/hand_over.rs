@@ -433,7 +433,7 @@ fn hand_over_to(
     trusted: &BTreeSet<BrokerId>,
 ) -> Action {
     // The successor of a faulty leader is elected without an admission.
-    if !view.has_working_leader(now) && !trusted.contains(&successor) {
+    if view.needs_new_leader(now) && !trusted.contains(&successor) {
         return Action::Wait(format!(
             "the leader is faulty, and broker {successor} is untested"
         ));
