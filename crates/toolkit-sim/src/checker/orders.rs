@@ -1,5 +1,7 @@
 //! Checks the replica orders that a command leaves, by what Kafka would do with them.
 
+use std::time::Duration;
+
 use klamm_client::leadership::{Admission, AdmissionResult};
 use klamm_protocol::BrokerId;
 
@@ -40,8 +42,14 @@ impl Checker {
             it.reassigned_at.is_none() && it.state.replicas()[0] != it.assignment[0]
         };
         let demoted = cluster.partitions.values().filter(is_demoted);
+
+        // If another operator has returned the broker's share, the file is stale and just closes.
+        let has_rival = cluster.has_overlapped_since(Duration::ZERO);
         let findings = demoted
-            .map(|it| Finding::new(format!("{it} is still demoted")))
+            .map(|it| {
+                let is_stale = has_rival && has_even_share(cluster, it.assignment[0]);
+                Finding::new(format!("{it} is still demoted")).explained(is_stale)
+            })
             .collect();
         self.judge(cluster, Check::Success, findings);
     }
@@ -111,6 +119,16 @@ impl Checker {
     fn confirms_recovery(&self) -> bool {
         !self.confirmed.is_empty()
     }
+}
+
+/// Whether broker `id` is first in as many lists as in an even placement, rounded down.
+fn has_even_share(cluster: &Cluster, id: BrokerId) -> bool {
+    let lists = cluster.partitions.values().map(|it| it.state.replicas());
+    let own: Vec<_> = lists.filter(|list| list.contains(&id)).collect();
+
+    let share: f64 = own.iter().map(|list| 1.0 / list.len() as f64).sum();
+    let preferred = own.iter().filter(|list| list[0] == id).count();
+    preferred >= (share as usize).max(1)
 }
 
 /// Whether `partition` has the order `expected`, except for the replicas that were put last.
