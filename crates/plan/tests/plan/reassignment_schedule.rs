@@ -258,6 +258,26 @@ fn untested_broker_replaces_no_faulty_leader() {
 }
 
 #[test]
+fn copy_waits_for_the_size_that_a_faulty_leader_hides() {
+    // A leader that only times out may be behind a firewall, which hides the size for good.
+    for (is_refusing, is_forced, copies) in [(true, false, 0), (false, false, 1), (true, true, 1)] {
+        let mut run = Run::new(1, &[1], 1_000);
+        run.dirs(4)[0].usable_bytes = Some(10_000);
+        run = run.to(&[4]);
+
+        let leader = run.view.brokers.get_mut(&BrokerId(1)).unwrap();
+        leader.status = BrokerStatus::Unreachable;
+        leader.is_refusing = is_refusing;
+        leader.log_dirs = None;
+        if is_forced {
+            run.schedule.force(&run.view, [BrokerId(4)].into());
+        }
+
+        assert_eq!(run.start().len(), copies, "{is_refusing} {is_forced}");
+    }
+}
+
+#[test]
 fn untested_leader_keeps_old_replicas_that_are_down() {
     let mut run = Run::new(1, &[1], 0).to(&[4]);
     run.start();

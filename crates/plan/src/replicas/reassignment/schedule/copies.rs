@@ -93,7 +93,8 @@ impl ReassignmentSchedule {
 
             let is_direct = direct.contains(&relocation.target[0]);
             relocation.obstacle =
-                start_obstacle(view, relocation, now, is_direct, &unwritable_topics);
+                start_obstacle(view, relocation, now, is_direct, &unwritable_topics)
+                    .or_else(|| size_obstacle(view, relocation, now, &self.forced));
             if relocation.obstacle.is_some() {
                 continue;
             }
@@ -415,6 +416,28 @@ fn start_obstacle(
         return Some(PlacementObstacle::UnderMinIsr.to_string());
     }
     None
+}
+
+/// Explains why a copy cannot be checked against the free space of a new replica's broker. A size
+/// that a permission or klamm's own network hides stays unknown, so a copy does not wait for that.
+fn size_obstacle(
+    view: &View,
+    relocation: &Relocation,
+    now: &Partition,
+    forced: &BTreeSet<BrokerId>,
+) -> Option<String> {
+    if !view.needs_new_leader(now) || view.partition_bytes(&relocation.id).is_some() {
+        return None;
+    }
+
+    let is_measured = |id: &BrokerId| {
+        let mut dirs = view.reported_dirs(*id).iter();
+        !forced.contains(id) && dirs.any(|dir| dir.usable_bytes.is_some())
+    };
+    let broker = relocation.adding(view).into_iter().find(is_measured)?;
+    Some(format!(
+        "the leader is faulty, and the copy of unknown size could fill broker {broker}"
+    ))
 }
 
 /// Returns the list that starts a copy, for a preferred leader that may be untested.
