@@ -151,7 +151,13 @@ fn shorter_retention(fixture: &mut Fixture) {
         let start = || log_starts::log_start(&fixture.cluster, 1, TOPIC);
         fixture.cluster.wait("the deletion", || start() > 0);
         fixture.restart_with(&[("log.retention.ms", "604800000")]);
-        let admission = fixture.klamm(ELECT, 1);
+
+        // Only a restore ends the demotion, and it compares the logs.
+        assert_eq!(fixture.klamm(ELECT, 1)["result"], "drained");
+        for partition in fixture.cluster.partitions(TOPIC) {
+            assert_ne!(partition.leader, 1, "{partition:?}");
+        }
+        let admission = fixture.klamm("restore elect.json --pace --strict", 1);
         let incomplete = admission["incomplete_replicas"].as_array().unwrap();
         assert!(!incomplete.is_empty(), "{admission}");
         for (index, partition) in fixture.cluster.partitions(TOPIC).iter().enumerate() {

@@ -14,6 +14,8 @@ use crate::{BROKERS, Fixture};
 
 const REPLICAS: [&[i32]; 2] = [&[2, 1, 3], &[2, 3, 1]];
 const CHECK: &str = "klamm check --stop 1 --strict";
+const ELECT_TRUNCATED: &str =
+    "klamm elect --topic truncated --partition all --pace --strict --plan elect.json";
 const REFUSAL: &str = "broker 2 has deleted records";
 
 pub(crate) fn broker(fixture: &mut Fixture) {
@@ -65,7 +67,16 @@ pub(crate) fn broker(fixture: &mut Fixture) {
     }
 
     restore_orders();
+    require_refusal(Operator::new(cluster).run(ELECT_TRUNCATED, 1));
+    cluster.wait_for_topic(emptied.name, "the unselected demotion", |partitions| {
+        partitions.iter().all(|it| it.replicas.last() == Some(&2))
+    });
+
+    restore_orders();
     give_up_records(cluster, &truncated);
+    for (partition, replicas) in emptied.partitions().iter().zip(REPLICAS) {
+        assert_eq!(partition.replicas, replicas);
+    }
     assert_eq!(topics.map(Topic::count), [2, 40]);
     copy_replicas(cluster);
     assert_eq!(topics.map(Topic::count), [2, 40]);
@@ -97,10 +108,8 @@ pub(crate) fn bulk_load(fixture: &mut Fixture) {
 /// Runs the printed alternative, after which the refused command must pass.
 fn give_up_records(cluster: &Cluster, topic: &Topic<'_>) {
     let operator = Operator::new(cluster);
-    let elect = format!(
-        "klamm elect --topic {} --partition all --pace --strict --plan elect.json",
-        topic.name
-    );
+    // Otherwise, the restore would fail for the gaps that remain in the other topic.
+    let elect = format!("{ELECT_TRUNCATED} --exclude-topic emptied");
     let refusal = operator.run(&elect, 1);
 
     for start in ["echo ", "kafka-delete-records.sh ", "klamm restore "] {
