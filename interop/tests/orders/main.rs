@@ -76,6 +76,7 @@ fn main() -> ExitCode {
     let tests = [
         Test("refused_broker_is_not_elected", rebalancer::refusal),
         Test("simultaneous_drains_both_last", overlap::drains),
+        Test("simultaneous_deadlines_keep_the_lists", overlap::deadlines),
         Test("frozen_broker_is_drained", emergencies::frozen),
         Test("hung_disk_is_drained", emergencies::hung_disk),
         Test("cut_off_leader_is_drained", emergencies::cut_off),

@@ -74,7 +74,7 @@ fn restart_with(cluster: &Cluster, retention_ms: &str, while_stopped: impl FnOnc
 }
 
 /// The interval is a static property of the controller.
-fn set_interval(cluster: &Cluster, seconds: &str) {
+pub(crate) fn set_interval(cluster: &Cluster, seconds: &str) {
     cluster.stop(CONTROLLER);
     cluster.set_property(CONTROLLER, INTERVAL, seconds);
     cluster.restart(CONTROLLER);
