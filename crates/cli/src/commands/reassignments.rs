@@ -420,6 +420,9 @@ fn explain_stuck(state: &ReassignmentState) -> Option<String> {
         ReassignmentState::Stuck(cause) if state.awaits_old_replicas() => Some(format!(
             "{cause}; if they are lost, accept that leader with --force-broker ID"
         )),
+        ReassignmentState::Stuck(cause) if state.awaits_working_leader() => Some(format!(
+            "{cause}; repair the leader, or accept the new broker with --force-broker ID"
+        )),
         ReassignmentState::Stuck(cause) => Some(cause.clone()),
         _ => None,
     }

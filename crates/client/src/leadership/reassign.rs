@@ -96,6 +96,8 @@ pub struct Reassigner<'a> {
     differences: BTreeMap<BrokerId, Vec<Change>>,
     /// The cordoned brokers whose stand-ins have been compared.
     cordoned: BTreeSet<BrokerId>,
+    /// The partitions whose leaders did not respond when their new replicas were compared.
+    uncompared: BTreeSet<PartitionId>,
     /// The configs that the last round has found or put into effect.
     applied: ConfigValues,
     /// The configs that another tool has reset once.
@@ -270,6 +272,7 @@ impl<'a> Reassigner<'a> {
             warnings: Vec::new(),
             differences: BTreeMap::new(),
             cordoned: BTreeSet::new(),
+            uncompared: BTreeSet::new(),
             applied: ConfigValues::new(),
             reset: BTreeSet::new(),
             restored: ConfigUpdates::new(),

@@ -137,6 +137,13 @@ impl Run {
         self.observe(1);
     }
 
+    fn refuse_connections(&mut self, broker: i32) {
+        let broker = self.view.brokers.get_mut(&BrokerId(broker)).unwrap();
+        broker.status = BrokerStatus::Unreachable;
+        broker.is_refusing = true;
+        broker.log_dirs = None;
+    }
+
     fn removals(&self) -> Vec<Vec<BrokerId>> {
         let removals = self.schedule.removals(&self.view);
         removals.into_iter().map(|it| it.replicas).collect()
@@ -251,6 +258,8 @@ fn untested_broker_replaces_no_faulty_leader() {
 
         let steps = (run.next_leaders(), run.removals());
         assert_eq!(steps, (vec![], vec![]), "{status:?}");
+        run.observe(1);
+        assert!(run.state(0).awaits_working_leader(), "{status:?}");
 
         run.schedule.record_hand_over(ids(&[4]), run.now);
         assert_eq!(run.next_leaders(), list(&[4]), "{status:?}");
@@ -274,6 +283,22 @@ fn copy_waits_for_the_size_that_a_faulty_leader_hides() {
         }
 
         assert_eq!(run.start().len(), copies, "{is_refusing} {is_forced}");
+    }
+}
+
+#[test]
+fn only_an_in_sync_follower_tells_the_size_that_a_faulty_leader_hides() {
+    for (isr, copies) in [(list(&[1, 2]), 1), (list(&[1]), 0)] {
+        let mut run = Run::new(1, &[1, 2], 1_000);
+        run.append(2, 0, 1_000);
+        run.dirs(4)[0].usable_bytes = Some(10_000);
+        run = run.to(&[1, 2, 4]);
+
+        run.partition(0).reported_isr = isr;
+        run.refuse_connections(1);
+
+        assert_eq!(run.start().len(), copies);
+        assert_eq!(run.state(0).awaits_working_leader(), copies == 0);
     }
 }
 
@@ -336,6 +361,14 @@ fn unadmitted_leader_hands_its_partition_back() {
     run.observe(1);
     assert_eq!(run.schedule.stranded(&run.view), [id(0)].into());
     assert_eq!((run.next_leaders(), run.removals()), (vec![], vec![]));
+}
+
+#[test]
+fn hand_back_avoids_a_broker_that_refuses_connections() {
+    let mut run = copied();
+    run.set_replicas(0, &[4, 1, 2]);
+    run.refuse_connections(1);
+    assert_eq!(run.next_leaders(), list(&[2]));
 }
 
 impl Run {

@@ -69,8 +69,14 @@ fn slow_load_fails_no_command() {
 
 #[test]
 fn stall_after_the_last_election_fails_every_command() {
-    for traffic in [Traffic::Steady, Traffic::Acknowledged] {
+    let variants = [
+        (Traffic::Steady, false),
+        (Traffic::Steady, true),
+        (Traffic::Acknowledged, true),
+    ];
+    for (traffic, is_strict) in variants {
         for (mut scenario, broker) in commands() {
+            scenario.strict = is_strict;
             scenario.cluster.topics[1].name = "t1".to_owned();
             scenario.cluster.max_lag = Duration::from_secs(600);
             for topic in &mut scenario.cluster.topics {

@@ -124,6 +124,7 @@ fn regression_cases_pass() {
         "reassign-batch/24/Pause-2-late",
         "reassign-Isolates/14/ClosedPort-1-early",
         "reassign-small-disk-Rejected/7/ClosedPort-1-early",
+        "reassign-RaisesMinIsr+proxies/0/ClosedPort-1-early",
         "reassign-RejectsWrites/20/Crash-1-early",
         "reassign-RejectsWrites/19/LostJournal",
         "retire-cordoned-Isolates/20/Kill-Undo",

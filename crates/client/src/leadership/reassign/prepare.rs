@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified, View,
+    BrokerStatus, PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified,
+    View,
 };
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
@@ -86,8 +87,11 @@ impl Reassigner<'_> {
             .extend(schedule.unverified_disks(&self.view));
         self.add_unverified(schedule.unverified_hand_overs(&self.view));
 
-        self.compare_brokers(&plan, schedule.incoming(&self.view))
-            .await?;
+        let incoming = schedule.incoming(&self.view);
+        let partitions = incoming.values().flatten();
+        let uncompared = partitions.filter(|id| !has_responding_leader(&self.view, id));
+        self.uncompared = uncompared.cloned().collect();
+        self.compare_brokers(&plan, incoming).await?;
         self.cordoned = cordoned_brokers(&self.view);
 
         let new_brokers = &schedule.new_brokers(&self.view) | &self.options.goal.add_brokers;
@@ -126,6 +130,25 @@ impl Reassigner<'_> {
             is_rate && !is_own && !updates.contains_key(config)
         });
         self.foreign_rates = current;
+        Ok(())
+    }
+
+    /// Compares the new replicas of the partitions whose leaders have begun to respond.
+    pub(super) async fn complete_comparison(&mut self) -> Result<(), ReassignError> {
+        let mut due = self.uncompared.clone();
+        due.retain(|id| has_responding_leader(&self.view, id));
+        if due.is_empty() {
+            return Ok(());
+        }
+
+        let mut incoming = self.schedule.incoming(&self.view);
+        incoming.retain(|_, partitions| {
+            partitions.retain(|id| due.contains(id));
+            !partitions.is_empty()
+        });
+        self.compare_brokers(&self.plan.clone(), incoming).await?;
+
+        self.uncompared.retain(|id| !due.contains(id));
         Ok(())
     }
 
@@ -203,4 +226,10 @@ pub(super) async fn read_min_isrs(
     view.cluster.topics.extend(cluster.topics);
     view.cluster.uncapped_min_isr = cluster.uncapped_min_isr;
     Ok(())
+}
+
+fn has_responding_leader(view: &View, (name, index): &PartitionId) -> bool {
+    let partition = view.cluster.partition(name, *index);
+    let status = partition.and_then(|partition| view.status(partition.leader?));
+    status.is_some_and(BrokerStatus::responds)
 }

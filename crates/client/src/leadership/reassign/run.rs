@@ -280,6 +280,7 @@ impl Reassigner<'_> {
         }
 
         self.check_cordons().await?;
+        self.complete_comparison().await?;
         self.start_copies(notify).await?;
         notify(ReassignEvent::Progress(self.report()));
         self.finish_copies(notify).await

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 
 pub(crate) use self::volumes::{Volume, log_bytes, volumes_by_figures};
 use crate::health::risks::NEARLY_FULL_PERCENT;
-use crate::{BrokerState, PartitionId, View};
+use crate::{BrokerState, Partition, PartitionId, View};
 
 /// The space in those log directories of a broker that accept replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +119,15 @@ impl View {
         leader
             .and_then(|leader| bytes(self.brokers.get(&leader)?))
             .or_else(|| self.brokers.values().filter_map(bytes).max())
+    }
+
+    /// Whether an in-sync replica reports the partition's size. Any other can be far smaller.
+    pub(crate) fn is_size_known(&self, id: &PartitionId, partition: &Partition) -> bool {
+        let mut in_sync = partition.reported_isr.iter();
+        in_sync.any(|broker| {
+            let state = self.brokers.get(broker);
+            state.is_some_and(|state| replica_bytes(state, id).is_some())
+        })
     }
 }
 

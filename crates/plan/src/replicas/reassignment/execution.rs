@@ -58,12 +58,19 @@ pub enum ReassignmentState {
 }
 
 pub(super) const OLD_REPLICAS_DOWN: &str = "the old replicas are down";
+pub(super) const LEADER_IS_FAULTY: &str = "the leader is faulty";
 
 impl ReassignmentState {
     /// Whether the partition is stuck because its new leader cannot be tested until an old replica
     /// returns. If those replicas are lost, only a run that forces the new leader can finish.
     pub fn awaits_old_replicas(&self) -> bool {
         matches!(self, Self::Stuck(cause) if cause.ends_with(OLD_REPLICAS_DOWN))
+    }
+
+    /// Whether the partition is stuck because a new replica cannot be checked until the present
+    /// leader works. A run that forces the broker of that replica does not wait.
+    pub fn awaits_working_leader(&self) -> bool {
+        matches!(self, Self::Stuck(cause) if cause.starts_with(LEADER_IS_FAULTY))
     }
 }
 

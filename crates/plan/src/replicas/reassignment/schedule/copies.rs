@@ -9,7 +9,9 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::focus::is_current;
 use super::{Lists, ReassignmentSchedule};
 use crate::TemporaryConfig::{Cordon, DirRate, FollowerRate, FollowerReplicas, LeaderRate};
-use crate::replicas::reassignment::execution::{is_writable, require_successors, validate};
+use crate::replicas::reassignment::execution::{
+    LEADER_IS_FAULTY, is_writable, require_successors, validate,
+};
 use crate::replicas::reassignment::meter::{Meter, is_internal};
 use crate::replicas::reassignment::mover::Mover;
 use crate::replicas::reassignment::relocation::{Relocation, Stage};
@@ -426,7 +428,7 @@ fn size_obstacle(
     now: &Partition,
     forced: &BTreeSet<BrokerId>,
 ) -> Option<String> {
-    if !view.needs_new_leader(now) || view.partition_bytes(&relocation.id).is_some() {
+    if !view.needs_new_leader(now) || view.is_size_known(&relocation.id, now) {
         return None;
     }
 
@@ -436,7 +438,7 @@ fn size_obstacle(
     };
     let broker = relocation.adding(view).into_iter().find(is_measured)?;
     Some(format!(
-        "the leader is faulty, and the copy of unknown size could fill broker {broker}"
+        "{LEADER_IS_FAULTY}, and the copy of unknown size could fill broker {broker}"
     ))
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use super::{ReassignmentSchedule, ScheduleOptions};
-use crate::replicas::reassignment::execution::OLD_REPLICAS_DOWN;
+use crate::replicas::reassignment::execution::{LEADER_IS_FAULTY, OLD_REPLICAS_DOWN};
 use crate::replicas::reassignment::fault;
 use crate::replicas::reassignment::meter::is_internal;
 use crate::replicas::reassignment::relocation::{Relocation, Stage};
@@ -435,7 +435,7 @@ fn hand_over_to(
     // The successor of a faulty leader is elected without an admission.
     if view.needs_new_leader(now) && !trusted.contains(&successor) {
         return Action::Wait(format!(
-            "the leader is faulty, and broker {successor} is untested"
+            "{LEADER_IS_FAULTY}, and broker {successor} is untested"
         ));
     }
     Action::HandOver(successor)
@@ -454,6 +454,8 @@ fn hand_back(
     online.retain(|id| relocation.old_replicas().contains(id) && view.cluster.is_online(now, *id));
     // A stalled follower lacks the latest records that were written with `acks=1`.
     online.sort_by_key(|&id| view.evidence().is_stalled(leader, id));
+    // The executor would skip such a broker, and never try the next one.
+    online.sort_by_key(|&id| view.has_broken_address(id));
     online.sort_by_key(|&id| view.cluster.unfit.contains(&relocation.id.0, now.index, id));
 
     for &id in &online {
