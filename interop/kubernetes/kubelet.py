@@ -97,11 +97,12 @@ class Pod:
         shutil.rmtree(self.directory / "volumes")
         self.report("Succeeded" if status == 0 else "Failed")
 
-        # The API server itself removes a pod that is deleted after it has finished.
-        if self.deleted.is_set():
-            options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
-            with suppress(HTTPError):
-                self.api(f"pods/{self.name}", "DELETE", options)
+        # The pod may have been deleted just before it finished, and since the last reconciliation.
+        # The API server itself removes a pod that is deleted later.
+        self.deleted.wait()
+        options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.uid}}
+        with suppress(HTTPError):
+            self.api(f"pods/{self.name}", "DELETE", options)
 
     def run_container(self) -> int:
         self.kubelet.before_start(self)
