@@ -49,7 +49,7 @@ jobs:
       - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
-      - run: bash .ci/full advisories
+      - run: bash .ci/full advisories docs
 
   privileged:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -12,7 +12,7 @@ mod voters;
 use std::process::{Command, ExitCode};
 
 use klamm_harness::java::{Value, json};
-use klamm_harness::{Cluster, Nodes, Process, Spec, Test, binary, is_full};
+use klamm_harness::{Cluster, Nodes, Process, Spec, Test, binary};
 
 /// Prepares a klamm command that runs in the cluster's directory.
 fn klamm(nodes: &Nodes, args: &[&str]) -> Command {
@@ -48,20 +48,16 @@ fn stop_producer(cluster: &Cluster, topic: &str) {
 }
 
 fn main() -> ExitCode {
-    let mut tests = vec![
+    let tests = [
         Test("certificate::rejection_is_a_fault", certificate::rejected),
         Test("voters::broken_listener_is_named", voters::broken_listener),
-    ];
-    if is_full() {
-        tests.push(Test("risks::steps_end_the_risks", risks::new_cluster));
-        tests.push(Test("voters::new_disk_votes_again", voters::replaced_disk));
-        tests.push(Test("slow::only_a_slow_follower_is_named", slow::follower));
-        tests.push(Test(
+        Test("risks::steps_end_the_risks", risks::new_cluster),
+        Test("voters::new_disk_votes_again", voters::replaced_disk),
+        Test("slow::only_a_slow_follower_is_named", slow::follower),
+        Test(
             "leaders::unserved_partition_is_repaired",
             leaders::leftover_directory,
-        ));
-    }
-    tests.extend([
+        ),
         Test(
             "replicas::single_replica_topic_is_rolled",
             replicas::single_replica,
@@ -70,13 +66,11 @@ fn main() -> ExitCode {
             "replicas::destroyed_broker_is_replaced",
             replicas::destroyed_broker,
         ),
-    ]);
-    if is_full() {
-        tests.push(Test(
+        Test(
             "replicas::empty_broker_takes_over_the_id",
             replicas::destroyed_only_replica,
-        ));
-    }
+        ),
+    ];
     klamm_harness::run("advice", &tests, || {
         let spec = Spec::separate(1, 3).spare_broker().stallable_disks();
         spec.property("min.insync.replicas", "2").start()
