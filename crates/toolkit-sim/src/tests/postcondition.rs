@@ -34,8 +34,10 @@ fn commands() -> [(Scenario, i32); 4] {
     ]
 }
 
-/// Asserts that the first run fails with `cause`, and that none succeeds before the repair.
+/// Asserts that the first run fails with `cause`, and no strict one succeeds before the repair.
+/// Any other run answers only for its own elections.
 fn fails_until_repaired(scenario: Scenario, cause: &str) {
+    let is_strict = scenario.strict;
     let report = simulate(0, |_| scenario);
     let trace = report.trace.join("\n");
     assert!(report.has_passed(), "{trace}\n{report}");
@@ -45,7 +47,10 @@ fn fails_until_repaired(scenario: Scenario, cause: &str) {
         .iter()
         .find(|it| it.contains("klamm fails") || it.contains("Retrying"));
     assert!(failure.is_some_and(|it| it.contains(cause)), "{trace}");
-    report.assert_order("ends on node", "klamm succeeds");
+
+    if is_strict {
+        report.assert_order("ends on node", "klamm succeeds");
+    }
 }
 
 #[test]
@@ -85,10 +90,14 @@ fn stall_after_the_last_election_fails_every_command() {
             let report = scenario.pass(0);
             let first_run = report
                 .trace
-                .iter()
-                .take_while(|it| !it.contains("succeeds"));
-            let last = first_run.filter(|it| it.contains("ElectLeaders")).last();
-            let elected_at = report.time_of(last.unwrap()).unwrap();
+                .array_windows()
+                .take_while(|[event, _]| !event.contains("succeeds"));
+            // A run can end with a request that elects no leader.
+            let elections = first_run.filter(|[event, next]| {
+                event.contains("ElectLeaders") && next.contains("(leader ")
+            });
+            let [last, _] = elections.last().unwrap();
+            let elected_at = report.time_of(last).unwrap();
             scenario.inject(Fault::FollowerCut, broker, elected_at, 3_600);
             fails_until_repaired(scenario, &format!("broker {broker}"));
         }
