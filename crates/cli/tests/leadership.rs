@@ -374,6 +374,25 @@ async fn restore_waits_for_a_drained_broker_to_rejoin_the_isr_before_moving_lead
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn restore_that_has_waited_counts_only_the_partitions_that_differ() {
+    let mut f = Fixture::new(EVEN).await;
+    f.run("drain 1 --plan @p").await;
+
+    // Broker 1 only follows in this partition, so its original list needs no election.
+    f.reassign(2, &[3, 1, 2]).await;
+    f.kill(1).await;
+
+    let restore = f.start_until("restore @p", "waiting for replicas").await;
+    f.revive(1).await;
+    let finished = finish(restore).await;
+    assert_eq!(finished.code, Some(0), "{finished}");
+    assert!(
+        finished.stdout.contains("3 partitions changed"),
+        "{finished}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn leadership_command_interrupted_by_a_signal_completes_when_rerun() {
     let f = Fixture::new(UNBALANCED).await;
     let before = f.partitions().await;

@@ -103,12 +103,11 @@ impl Executor<'_> {
     /// The state of the cluster `after` the run decides. The `requested` outcome only explains a
     /// change that has not happened.
     fn outcome(&self, change: &Move, after: &Cluster, requested: Option<&Outcome>) -> Outcome {
-        let was_done = || {
-            requested != Some(&Outcome::Changed)
-                && self.plan.step(change, &self.before) == Step::Done
-        };
         match self.plan.step(change, after) {
-            Step::Done if was_done() => Outcome::NotNeeded,
+            Step::Done if requested == Some(&Outcome::Changed) => Outcome::Changed,
+            Step::Done if self.plan.step(change, &self.before) == Step::Done => Outcome::NotNeeded,
+            // The move was only blocked at first, as by a broker that was still catching up.
+            Step::Done if is_unchanged(change, &self.before, after) => Outcome::NotNeeded,
             Step::Done => Outcome::Changed,
             Step::Blocked(obstacle) => Outcome::Skipped(obstacle),
             Step::Change { .. } => match requested {
@@ -120,4 +119,13 @@ impl Executor<'_> {
             },
         }
     }
+}
+
+/// Whether the partition of `change` has kept its replica order and its leader.
+fn is_unchanged(change: &Move, before: &Cluster, after: &Cluster) -> bool {
+    let old = before.partition(&change.topic, change.partition);
+    let new = after.partition(&change.topic, change.partition);
+
+    old.zip(new)
+        .is_some_and(|(old, new)| old.replicas == new.replicas && old.leader == new.leader)
 }
