@@ -53,7 +53,8 @@ pub(crate) fn restore_commands(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) 
 /// Says what must precede the restore of `brokers`, if no file on this host has their drain.
 pub(crate) fn repair_first(brokers: &BTreeSet<BrokerId>) -> String {
     format!(
-        "if klamm has refused {}, repair that first. After a compaction, copy the replicas again",
+        "if klamm has refused {}, repair that first. If it has deleted or compacted records, copy \
+         its replicas again before you stop a healthy broker (docs/guides/refused-broker.md)",
         named_brokers(brokers)
     )
 }

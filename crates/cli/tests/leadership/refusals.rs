@@ -51,6 +51,7 @@ async fn refusal_prints_the_repair_and_then_the_override() {
             # 1. drain broker 2, because Kafka's rebalancer can elect it
             klamm drain 2 --no-pace --bootstrap-server SERVERS
             # 2. correct the setting on broker 2, and restart it if its file has changed
+            #    until the last step, stop a broker only to repair it, because a failover can elect broker 2
             # 3. list its replicas that have a gap
             klamm check --gaps 2 --bootstrap-server SERVERS
             # 4. if this check passes, stop broker 2, and move any listed replicas out of its log.dirs

@@ -233,10 +233,9 @@ impl<'a> Procedure<'a> {
                 "correct the setting on broker {broker}, and restart it if its file has changed"
             ),
         };
-        let correction = (correction, Vec::new());
 
         let (comment, listing) = match self.fault {
-            Fault::Limits => return vec![correction],
+            Fault::Limits => return vec![(correction, Vec::new())],
             Fault::Retention | Fault::Gaps(_) => (
                 "list its replicas that have a gap",
                 command::for_all_topics(&format!("check --gaps {broker}")),
@@ -262,8 +261,13 @@ impl<'a> Procedure<'a> {
         if let Fault::Retention | Fault::Gaps(_) = self.fault {
             start += "; continue only once the list exits with 0";
         }
+
+        let warning = format!(
+            "#    until the last step, stop a broker only to repair it, because a failover can \
+             elect broker {broker}"
+        );
         vec![
-            correction,
+            (correction, vec![warning]),
             (comment.to_owned(), vec![listing]),
             (copy, vec![check, start]),
         ]
