@@ -29,28 +29,35 @@ pub(crate) fn confirm_copies(
     })
 }
 
-/// Returns the commands that end the drains of `brokers`. Without a saved drain, the reason is
-/// unknown, so a comment precedes the command.
+/// Returns the commands that end the drains of `brokers`. Those of saved drains without a refusal
+/// come first. Each other one follows a comment about the repair.
 pub(crate) fn restore_commands(cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> Vec<String> {
-    let saved: Vec<_> = files()
-        .list(cluster)
-        .into_iter()
-        .filter(|(_, plan)| !plan.is_handover())
-        .map(|(_, plan)| plan.drained())
-        .filter(|drained| !drained.is_disjoint(brokers))
-        .collect();
-    let mut lines: Vec<_> = saved.iter().map(restore_command).collect();
+    let mut lines = Vec::new();
+    let mut after_repair = Vec::new();
+    let mut unsaved = brokers.clone();
+    for (_, plan) in files().list(cluster) {
+        let drained = plan.drained();
+        if plan.is_handover() || drained.is_disjoint(brokers) {
+            continue;
+        }
 
-    let mut others = brokers.clone();
-    others.retain(|id| !saved.iter().any(|drained| drained.contains(id)));
-    for id in others {
-        lines.push(format!("# {}", repair_first(&[id].into())));
-        lines.push(restore_command(&[id].into()));
+        unsaved.retain(|id| !drained.contains(id));
+        if plan.refused_brokers().is_empty() {
+            lines.push(restore_command(&drained));
+        } else {
+            after_repair.push(drained);
+        }
+    }
+
+    after_repair.extend(unsaved.into_iter().map(|id| BTreeSet::from([id])));
+    for drained in after_repair {
+        lines.push(format!("# {}", repair_first(&drained)));
+        lines.push(restore_command(&drained));
     }
     lines
 }
 
-/// Says what must precede the restore of `brokers`, if no file on this host has their drain.
+/// Says what must precede the restore of `brokers`, which may have been refused.
 pub(crate) fn repair_first(brokers: &BTreeSet<BrokerId>) -> String {
     format!(
         "if klamm has refused {}, repair that first. If it has deleted or compacted records, copy \

@@ -247,3 +247,18 @@ async fn override_for_other_partitions_does_not_end_a_demotion() {
             .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn printed_restore_of_a_saved_drain_names_the_repair_only_after_a_refusal() {
+    let warning = "copy its replicas again before you stop a healthy broker";
+    let f = Fixture::with_differing_successor("log.retention.ms", "3600000").await;
+    f.run("drain 2").await;
+
+    let maintenance = klamm(&f.line("balance --dry-run")).await.to_string();
+    assert!(maintenance.contains("klamm restore 2"), "{maintenance}");
+    assert!(!maintenance.contains(warning), "{maintenance}");
+
+    f.expect_refusal("restore 2").await;
+    f.set_on_broker_2("log.retention.ms", "604800000").await;
+    f.expect("balance --dry-run", 0, warning).await;
+}
