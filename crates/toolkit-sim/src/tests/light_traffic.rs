@@ -1,9 +1,10 @@
 //! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
 //!
-//! `cargo test --release -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs 200 elections
-//! at each of nine rates, from a record every 5 s to one every 10 minutes on each partition. It does
+//! `cargo test --release -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs elections at
+//! each of nine rates, from a record every 5 s to one every 10 minutes on each partition. It does
 //! so for one partition, whose past decides, and for 1,000, among which one may look steady.
 
+use std::thread;
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
@@ -16,6 +17,13 @@ use crate::{Report, simulate};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MANY_PARTITIONS: usize = 1_000;
+
+/// The elections at each rate. Fewer cannot tell a failure rate of 0.3% from the limit of 1%.
+const RUNS: u64 = 1_000;
+
+/// A rate needs only this many elections if none fails, because each takes about a second.
+/// A failure rate of 2% has a chance of under 2% to pass them.
+const FLAWLESS_RUNS: u64 = 200;
 
 /// Returns an election in which broker 1 is to lead a partition for each
 /// element of `traffic`.
@@ -87,21 +95,35 @@ fn random_traffic_on_many_partitions_fails_under_one_percent_of_the_trials() {
 }
 
 fn assert_rare_failures_at_any_rate(partitions: usize) {
-    const RUNS: u64 = 200;
-
     // A shorter interval leaves no minute of silence, and a longer one no steady partition.
-    for seconds in [5, 10, 15, 20, 30, 45, 60, 120, 600] {
-        let mut total = Report::default();
-        for seed in 0..RUNS {
-            total.add(elect_under_random_traffic(partitions, seconds, seed));
+    thread::scope(|scope| {
+        for seconds in [5, 10, 15, 20, 30, 45, 60, 120, 600] {
+            scope.spawn(move || assert_rare_failures(partitions, seconds));
         }
+    });
+}
 
-        let [passed, untested] = ["passed", "untested"].map(|name| total.count(Admission(name)));
-        let refused = total.count(Admission("failed")) + total.count(Admission("deferred"));
-        println!("every {seconds} s: {passed} passed, {untested} untested, {refused} refused");
-        assert!(passed + untested >= RUNS - refused, "{total}");
-        assert!(100 * refused < RUNS, "every {seconds} s: {total}");
+fn assert_rare_failures(partitions: usize, seconds: u32) {
+    let mut total = Report::default();
+    for seed in 0..RUNS {
+        total.add(elect_under_random_traffic(partitions, seconds, seed));
+        if total.runs() == FLAWLESS_RUNS && refusals(&total) == 0 {
+            break;
+        }
     }
+
+    let [passed, untested] = ["passed", "untested"].map(|name| total.count(Admission(name)));
+    let refused = refusals(&total);
+    println!(
+        "{partitions} partitions, every {seconds} s: {passed} passed, {untested} untested, \
+         {refused} refused"
+    );
+    assert!(passed + untested >= total.runs() - refused, "{total}");
+    assert!(100 * refused < total.runs(), "every {seconds} s: {total}");
+}
+
+fn refusals(report: &Report) -> u64 {
+    report.count(Admission("failed")) + report.count(Admission("deferred"))
 }
 
 #[test]
