@@ -1,43 +1,16 @@
 //! Reads a cluster, and executes elections and the plans of [`klamm_plan`] against it. Requires the
 //! `leadership` feature.
 //!
-//! ```no_run
-//! use klamm_client::leadership::{self, Drain, ExecuteOptions, Executor, PlanFile};
-//! use klamm_client::{Admin, BrokerId};
+//! | To | Start at |
+//! | --- | --- |
+//! | Drain, restore, transfer, balance, or apply a saved plan | [`PlanRun`] |
+//! | Elect the preferred leaders | [`Election`] |
+//! | Restart the nodes one after the other | [`Roll`] |
+//! | Move replicas | [`Reassigner`] |
+//! | Give offline partitions a leader | [`Recovery`] |
 //!
-//! # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
-//! let mut file = PlanFile::open("drain-1.json")?;
-//! let view = leadership::read_view(admin, Default::default()).await?.for_moves();
-//! let read_at = std::time::Instant::now();
-//! file.close_stale(&view.cluster);
-//!
-//! let options = ExecuteOptions::default();
-//! let mut drain = Drain::new([BrokerId(1)].into());
-//! let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
-//! if let Some(previous) = file.plan() {
-//!     plan.supersede(previous, &view.cluster)?;
-//! }
-//! plan.begin_apply(&view.cluster)?;
-//!
-//! let mut executor = Executor::with_view(admin, plan, view, read_at).with_drain(drain);
-//! let notify = |event| println!("{event:?}");
-//! let result = executor.run_saving(options, Some(&mut file), notify).await;
-//! let execution = executor.finish();
-//! file.save(&execution.plan)?;
-//! result?;
-//!
-//! // A partition that could not move does not fail the run.
-//! for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
-//!     if !execution.is_settled(change, outcome) {
-//!         eprintln!("{}-{}: {outcome:?}", change.topic, change.partition);
-//!     }
-//! }
-//! if !execution.is_complete(|_topic, _partition| true) {
-//!     return Err("broker 1 is not drained".into());
-//! }
-//! # Ok(())
-//! # }
-//! ```
+//! These are the operations of the `klamm` commands. [`Drain`], [`Executor`] and [`Handover`] are the
+//! parts of a [`PlanRun`], for a program that keeps its plans in another way.
 //!
 //! Decisions need [`read_view`], which verifies the metadata. For display, [`observe()`] reads one
 //! broker's metadata, and [`observe_merged`] that of all brokers. [`Check`] decides whether a
@@ -52,6 +25,7 @@ mod gaps;
 mod moves;
 mod pacing;
 mod pending;
+mod plan_run;
 mod poll;
 mod postcondition;
 mod read;
@@ -88,6 +62,11 @@ pub use moves::handover::{DrainDeadline, Handover};
 pub use moves::plan::{ExecuteOptions, Executor};
 pub use pacing::Pacing;
 pub use pending::{PendingChange, pending_change};
+pub use plan_run::{
+    Activity, BalanceRequest, BalanceWeight, DrainRequest, LogDirError, Notice, PlanFailure,
+    PlanOptions, PlanReport, PlanRequest, PlanRun, PlanRunError, PlanStore, StoreError,
+    TopicFilter, TransferRequest, brokers_in_rack,
+};
 pub use poll::Poller;
 pub use read::metadata::{observe, observe_with_elr};
 pub use read::progress::{comparison_progress, report_download};

@@ -16,6 +16,47 @@ use crate::{Admin, BrokerId};
 type Selection<'a> = Box<dyn Fn(&str, i32) -> bool + Send + Sync + 'a>;
 
 /// The request to move all leadership off some brokers, and what its planning has found.
+///
+/// Most programs should use [`PlanRun`](crate::leadership::PlanRun), which also handles the default
+/// files. Without it, a drain takes these steps:
+///
+/// ```no_run
+/// use klamm_client::leadership::{self, Drain, ExecuteOptions, Executor, PlanFile};
+/// use klamm_client::{Admin, BrokerId};
+///
+/// # async fn drain(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
+/// let mut file = PlanFile::open("drain-1.json")?;
+/// let view = leadership::read_view(admin, Default::default()).await?.for_moves();
+/// let read_at = std::time::Instant::now();
+/// file.close_stale(&view.cluster);
+///
+/// let options = ExecuteOptions::default();
+/// let mut drain = Drain::new([BrokerId(1)].into());
+/// let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
+/// if let Some(previous) = file.plan() {
+///     plan.supersede(previous, &view.cluster)?;
+/// }
+/// plan.begin_apply(&view.cluster)?;
+///
+/// let mut executor = Executor::with_view(admin, plan, view, read_at).with_drain(drain);
+/// let notify = |event| println!("{event:?}");
+/// let result = executor.run_saving(options, Some(&mut file), notify).await;
+/// let execution = executor.finish();
+/// file.save(&execution.plan)?;
+/// result?;
+///
+/// // A partition that could not move does not fail the run.
+/// for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
+///     if !execution.is_settled(change, outcome) {
+///         eprintln!("{}-{}: {outcome:?}", change.topic, change.partition);
+///     }
+/// }
+/// if !execution.is_complete(|_topic, _partition| true) {
+///     return Err("broker 1 is not drained".into());
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Drain<'a> {
     brokers: BTreeSet<BrokerId>,
     is_selected: Selection<'a>,

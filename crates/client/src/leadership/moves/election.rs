@@ -33,7 +33,7 @@ use crate::leadership::read::view::{Focus, Reading, Refresher, read_view};
 use crate::leadership::request::{Outcome, elect};
 use crate::leadership::session;
 use crate::leadership::{
-    Admission, Event, LeadershipError, PlanFile, Poller, ViewOptions, postcondition,
+    Admission, Event, LeadershipError, PlanFile, PlanStore, Poller, ViewOptions, postcondition,
 };
 use crate::{
     Admin, BrokerId, ClientError, ElectionType, ErrorCode, PartitionError, TopicPartition,
@@ -86,7 +86,8 @@ pub struct Election<'a> {
     unverified: Vec<Unverified>,
     lagging_leaders: BTreeSet<BrokerId>,
     admissions: Vec<Admission>,
-    plan_file: Option<PlanFile>,
+    /// The [plan file](Self::with_plan_file), if the election has one.
+    store: PlanStore,
     /// The policy of the current run.
     policy: Policy,
     /// Recorded at the start, because a timeout closes the connection that shows it.
@@ -109,7 +110,7 @@ impl<'a> Election<'a> {
             unverified: Vec::new(),
             lagging_leaders: BTreeSet::new(),
             admissions: Vec::new(),
-            plan_file: None,
+            store: PlanStore::default(),
             policy: WaveOptions::default().policy(),
             uses_zookeeper: admin.client.pool().has_zookeeper_broker(),
         }
@@ -119,7 +120,7 @@ impl<'a> Election<'a> {
     /// [default file](WaveOptions::drain_files). While the file holds the broker, runs fail.
     #[must_use]
     pub fn with_plan_file(mut self, file: PlanFile) -> Self {
-        self.plan_file = Some(file);
+        self.store = PlanStore::of_named(file);
         self
     }
 
@@ -432,7 +433,7 @@ impl<'a> Election<'a> {
 
     /// Returns the content of the [plan file](Self::with_plan_file).
     pub fn plan(&self) -> Option<&Plan> {
-        self.plan_file.as_ref().and_then(PlanFile::plan)
+        self.store.stored()
     }
 
     /// Returns the brokers whose drain in the [plan file](Self::with_plan_file) awaits its restore.
@@ -667,7 +668,7 @@ impl PacedWork for Election<'_> {
     }
 
     fn drains(&mut self) -> Option<DrainRecord<'_>> {
-        self.plan_file.as_mut().map(DrainRecord::File)
+        self.store.file_mut().map(DrainRecord::File)
     }
 
     fn refusals(&self) -> Refusals {
@@ -675,7 +676,7 @@ impl PacedWork for Election<'_> {
     }
 
     fn save_refusals(&mut self, refusals: Refusals) -> Result<(), LeadershipError> {
-        match (&mut self.plan_file, &self.view) {
+        match (self.store.file_mut(), &self.view) {
             (Some(file), Some(view)) => {
                 DrainRecord::File(file).save_refusals(refusals, &view.cluster)
             }

@@ -126,7 +126,7 @@ impl<'a> Executor<'a> {
     }
 
     /// Skips all moves except those of the `selected` partitions.
-    pub(super) fn select(&mut self, selected: BTreeSet<PartitionId>) {
+    pub(crate) fn select(&mut self, selected: BTreeSet<PartitionId>) {
         self.selected = Some(selected);
     }
 

@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use klamm_plan::{Cluster, Move, PartitionId, Plan, Refusal, Unverified, drained_by_order};
-use tokio::time::Instant;
 
 use super::{Election, Selection};
 use crate::leadership::admission::{DrainRecord, Policy};
 use crate::leadership::moves::demotion::demote;
 use crate::leadership::moves::paced::PacedWork;
 use crate::leadership::{
-    Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
-    Outcome, PlanFile, WaveOptions, boxed, observe, read_view, topic_partition,
+    Admission, AdmissionResult, Event, ExecuteOptions, Execution, LeadershipError, Notice, Outcome,
+    PlanFailure, PlanFile, PlanRun, PlanStore, StoreError, WaveOptions, boxed, observe,
+    topic_partition,
 };
 use crate::{BrokerId, ElectionType, TopicSelection};
 
@@ -60,7 +60,7 @@ impl Election<'_> {
         };
         self.unverified
             .extend(self.policy.files.close_stale(&cluster));
-        if let Some(file) = &mut self.plan_file {
+        if let Some(file) = self.store.file_mut() {
             self.unverified.extend(file.close_stale(&cluster));
         }
 
@@ -128,7 +128,7 @@ impl Election<'_> {
     /// Demotes a broker that the run has just refused.
     pub(super) async fn demote_refused(&mut self, broker: BrokerId) {
         let latest = self.view.as_ref().expect("a refusal has a view");
-        let own = self.plan_file.as_mut().map(DrainRecord::File);
+        let own = self.store.file_mut().map(DrainRecord::File);
 
         let mut admissions = self.admissions.iter_mut();
         if let Some(refusal) = admissions.find(|found| found.broker == broker) {
@@ -172,7 +172,7 @@ impl Election<'_> {
     /// The records of the election's own file are not evidence from another command.
     pub(super) fn policy_for(&self, options: &WaveOptions) -> Policy {
         let mut policy = options.policy();
-        if let Some(file) = &self.plan_file {
+        if let Some(file) = self.store.file() {
             policy.files = policy.files.except(file.path());
         }
         policy
@@ -195,9 +195,9 @@ impl Election<'_> {
 
     /// Returns the plan file, or else the default files, each with what is not stale in its plan.
     fn list_records(&self, cluster: &Cluster, options: &WaveOptions) -> Vec<(PathBuf, Plan)> {
-        let mut records = match self.plan_file.as_ref().zip(self.plan()) {
+        let mut records = match self.store.file().zip(self.plan()) {
             Some((file, plan)) => vec![(file.path().to_owned(), plan.clone())],
-            None if self.plan_file.is_some() => Vec::new(),
+            None if self.store.file().is_some() => Vec::new(),
             None => options.drain_files.list(cluster),
         };
         for (_, plan) in &mut records {
@@ -212,7 +212,7 @@ impl Election<'_> {
             for broker in plan.drained() {
                 // A default file can also hold a drain for maintenance, which is no fault.
                 let is_own_drain =
-                    self.plan_file.is_some() && !plan.is_restore() && plan.holds_back(broker);
+                    self.store.file().is_some() && !plan.is_restore() && plan.holds_back(broker);
                 let (list, result, detail) = match plan.refusals().get(broker) {
                     Some(evidence) if evidence.has_only_gaps() => {
                         let result = AdmissionResult::Compared;
@@ -247,23 +247,23 @@ impl Election<'_> {
         options: &WaveOptions,
         notify: &mut impl FnMut(Event),
     ) -> Result<Vec<Admission>, LeadershipError> {
-        let is_default = self.plan_file.is_none();
-        // A restore that is running has the lock, and makes the same changes.
-        let mut default_file = is_default.then(|| PlanFile::open(&path).ok()).flatten();
-        let file = self.plan_file.as_mut().or(default_file.as_mut());
-        let Some((mut plan, file)) = file.and_then(|file| Some((file.plan()?.clone(), file)))
-        else {
+        let mut default_store;
+        let store = if self.store.file().is_some() {
+            &mut self.store
+        } else {
+            // A restore that is running has the lock, and makes the same changes.
+            let Ok(file) = PlanFile::open(&path) else {
+                return Ok(Vec::new());
+            };
+            let brokers = file.plan().map(Plan::drained).unwrap_or_default();
+            default_store = PlanStore::of_default(file, brokers);
+            &mut default_store
+        };
+        let Some(plan) = store.stored().cloned() else {
             return Ok(Vec::new());
         };
 
-        let view = boxed(read_view(self.admin, Default::default())).await?;
         let unaccepted = unaccepted(&plan, options);
-        plan.begin_restore(&view.cluster)?;
-        let mut executor = Executor::with_view(self.admin, plan, view, Instant::now().into_std());
-        if let Some(part) = part {
-            executor.select(part);
-        }
-
         let options = ExecuteOptions {
             batch_size: options.batch_size,
             pause: options.pause,
@@ -271,36 +271,41 @@ impl Election<'_> {
             overrides: options.overrides.clone(),
             pace: options.pace,
             leader_wait: options.leader_wait,
-            drain_files: options.drain_files.clone().except(&path),
+            drain_files: options.drain_files.clone(),
             excluded_topics: options.excluded_topics.clone(),
             ..Default::default()
         };
+        let mut run = PlanRun::restore_for_election(self.admin, plan, part, store, options).await?;
+
+        const SAVES_LATER: &str = "only a file can fail, and this run does not write it first";
         if !unaccepted.is_empty() {
-            Box::pin(executor.compare_leaders(&options)).await;
-            let forecast = executor.forecast(&options);
-            if !shows_end_of_gaps(&forecast, &unaccepted) {
-                return Ok(forecast.admissions);
+            let forecast = boxed(run.forecast(|_| {})).await.expect(SAVES_LATER);
+            if !shows_end_of_gaps(&forecast.execution, &unaccepted) {
+                return Ok(forecast.execution.admissions);
             }
         }
 
-        // A restore can be repeated without its progress, so a full disk must not stop the election.
-        let result = executor.run(options, notify).await;
-        let execution = executor.finish();
-        let saved = if is_default {
-            file.save_default(&execution.plan)
-        } else {
-            file.save(&execution.plan)
-        };
-        if let Err(error) = saved {
-            let subject = format!("that {} records its restore", path.display());
-            self.unverified.push(Unverified::new(None, subject, error));
-        }
-        self.add_elections(&execution);
+        let execution = run.execute(|notice| {
+            if let Notice::Progress(event) = notice {
+                notify(event);
+            }
+        });
+        let report = execution.await.expect(SAVES_LATER);
+        drop(run);
 
-        match result {
-            Ok(()) | Err(LeadershipError::NotAdmitted(_)) => Ok(execution.admissions),
-            Err(error) => Err(error),
+        if let Some(StoreError::Save { source, .. }) = report.save_error {
+            let subject = format!("that {} records its restore", path.display());
+            self.unverified.push(Unverified::new(None, subject, source));
         }
+        self.add_elections(&report.execution);
+
+        // The election reports a refusal and the skipped partitions itself.
+        match report.failure {
+            Some(PlanFailure::Stopped(LeadershipError::NotAdmitted(_))) => {}
+            Some(PlanFailure::Stopped(error)) => return Err(error),
+            _ => {}
+        }
+        Ok(report.execution.admissions)
     }
 
     /// Adds the leader changes of a restore to this election's outcomes.

@@ -51,7 +51,7 @@ impl Handover<'_> {
 
     /// Returns the result, even if the run is incomplete. Its plan has only this run's partitions,
     /// and must not replace the one in the file.
-    pub fn finish(self) -> Execution {
+    pub fn finish(&self) -> Execution {
         let mut plan = self.plan.clone();
         plan.retain_moves(|change| {
             let name = name_of(change);

@@ -51,10 +51,10 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Consumes the executor and returns the result, even if the run is incomplete. The caller
+    /// Returns the result, even if the run is incomplete. The caller
     /// should save the returned plan, which records the completed partition changes. Without that
     /// record, a later run could repeat those changes or undo newer changes made by other plans.
-    pub fn finish(self) -> Execution {
+    pub fn finish(&self) -> Execution {
         self.execution(self.view.clone(), &self.requested)
     }
 
