@@ -31,6 +31,7 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod traffic;
+mod units;
 mod world;
 
 use std::ops::Range;

@@ -1,26 +1,18 @@
 //! `klamm drain`, `klamm balance`, `klamm transfer` and `klamm restore`.
 
-mod load;
+mod commands;
 mod restore;
 
 use std::collections::BTreeSet;
-use std::error::Error;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{
-    BalanceOptions, Cluster, Move, PartitionId, Plan, View, plan_balance, transfer_partitions,
-};
-use klamm_client::leadership::{
-    Drain, ExecuteOptions, Execution, Executor, PlanFile, PlanFileError, find_unfit, read_view,
-};
+use klamm_client::leadership::plan::{Move, PartitionId};
+use klamm_client::leadership::{Execution, PlanFailure, PlanReport, PlanRequest, TransferRequest};
 use klamm_client::{Admin, BrokerId};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Exit, Operator};
 use crate::checker::{Checker, ElectionRules};
-
-const RESTORE_WAIT: Duration = Duration::from_secs(60);
 
 impl Operator {
     /// The way back from an unfinished restore is to drain again.
@@ -101,18 +93,9 @@ impl Operator {
     }
 
     pub(super) async fn drain_brokers(&self, admin: &Admin, brokers: &BTreeSet<BrokerId>) -> Exit {
-        let view = self.read_for_moves(admin).await?;
-        let file = self.open_file(&view.cluster)?;
-        let read_at = Instant::now();
-        let unreplicated = self.unreplicated_topics();
-        let mut drain =
-            Drain::of_selected(brokers.clone(), move |name, _| !unreplicated.contains(name));
-        let options = self.execute_options(&file, Duration::ZERO);
-        let mut plan = drain.plan(admin, &view, file.plan(), &options).await?;
+        let file = (!self.uses_default_file).then_some(&*self.plan_file);
+        self.conclude(self.drain_command(admin, brokers, file).await?)?;
 
-        begin(&mut plan, &file, &view)?;
-        self.apply(admin, file, plan, Some(drain), view, read_at)
-            .await?;
         self.world
             .check(|checker, cluster| checker.check_drained(cluster, brokers));
         self.world.cluster().drained.extend(brokers);
@@ -125,68 +108,22 @@ impl Operator {
         (topic, index): &PartitionId,
         leader: BrokerId,
     ) -> Exit {
-        let view = self.read_for_moves(admin).await?;
-        let file = self.open_file(&view.cluster)?;
-        let plan = transfer_partitions(&view.cluster, topic, [*index], leader)?;
-        self.apply_new(admin, file, plan, view).await
+        let mut request = TransferRequest::new(&**topic, leader);
+        request.partitions = Some(vec![*index]);
+        request.file = Some(self.plan_file.clone());
+
+        let run = self.run_plan(admin, PlanRequest::Transfer(request), self.plan_options());
+        self.conclude(run.await?)
     }
 
     async fn balance(&self, admin: &Admin) -> Exit {
-        if let Some(duration) = self.scenario.sample {
-            return self.balance_by_load(admin, duration).await;
+        self.conclude(self.balance_command(admin, Some(&self.plan_file)).await?)?;
+
+        match self.scenario.sample {
+            Some(_) => self.world.check(Checker::trace_load),
+            None => self.world.check(Checker::check_balanced),
         }
-
-        let view = self.read_for_moves(admin).await?;
-        let file = self.open_file(&view.cluster)?;
-        let cluster = self.with_unfit(admin, &view, &file).await;
-        let mut options = BalanceOptions::default();
-        options.keep_drains(&view.cluster, false);
-
-        let plan = plan_balance(&cluster, None, &options)?.plan;
-        self.apply_new(admin, file, plan, view).await?;
-        self.world.check(Checker::check_balanced);
         Ok(())
-    }
-
-    /// Opens the command's file, and closes what is stale on its host.
-    fn open_file(&self, cluster: &Cluster) -> Result<PlanFile, PlanFileError> {
-        let mut file = if self.uses_default_file {
-            PlanFile::open(self.default_path(cluster, &self.scenario.nodes))?
-        } else {
-            PlanFile::open(&self.plan_file)?
-        };
-        self.close_stale(&mut file, cluster);
-        Ok(file)
-    }
-
-    fn default_path(&self, cluster: &Cluster, brokers: &BTreeSet<BrokerId>) -> PathBuf {
-        let path = self.drain_files().path(cluster, brokers);
-        path.expect("the host has a directory")
-    }
-
-    fn close_stale(&self, file: &mut PlanFile, cluster: &Cluster) {
-        let mut warnings = self.drain_files().except(file.path()).close_stale(cluster);
-        warnings.extend(file.close_stale(cluster));
-        self.note_unverified(&warnings);
-    }
-
-    /// Returns the cluster for a planner that chooses the leaders.
-    async fn with_unfit(&self, admin: &Admin, view: &View, file: &PlanFile) -> Cluster {
-        let options = self.execute_options(file, Duration::ZERO);
-        let mut cluster = view.cluster.clone();
-        for result in find_unfit(admin, view, &options, |_, _| true).await {
-            cluster.unfit.add(&result.unfit);
-        }
-        cluster
-    }
-
-    async fn read_for_moves(&self, admin: &Admin) -> Result<View, Box<dyn Error>> {
-        let view = read_view(admin, Default::default()).await?.for_moves();
-        self.note_unverified(&view.unverified);
-        match view.unverified.first() {
-            Some(item) if self.scenario.strict => Err(format!("not verified: {item}").into()),
-            _ => Ok(view),
-        }
     }
 
     /// A drain or a recovery needs to leave the other topics out.
@@ -198,22 +135,6 @@ impl Operator {
         let topics = self.scenario.cluster.topics.iter();
         let unreplicated = topics.filter(|topic| topic.replication_factor == 1);
         unreplicated.map(|topic| topic.name.clone()).collect()
-    }
-
-    fn execute_options(&self, file: &PlanFile, wait: Duration) -> ExecuteOptions {
-        let mut options = ExecuteOptions::default();
-        (options.pace, options.strict) = (self.scenario.pace, self.scenario.strict);
-        (options.wait, options.batch_size) = (wait, self.scenario.batch_size);
-        options.overrides.keys = self.expected.borrow().clone();
-        options.overrides.brokers = self.forced.take();
-        options.drain_files = self.drain_files().except(file.path());
-        options
-    }
-
-    async fn apply_new(&self, admin: &Admin, file: PlanFile, mut plan: Plan, view: View) -> Exit {
-        begin(&mut plan, &file, &view)?;
-        self.apply(admin, file, plan, None, view, Instant::now())
-            .await
     }
 
     /// Whether a restore has left only partitions that another tool has reassigned, as it must.
@@ -237,54 +158,20 @@ impl Operator {
             })
     }
 
-    async fn apply(
-        &self,
-        admin: &Admin,
-        mut file: PlanFile,
-        plan: Plan,
-        drain: Option<Drain<'_>>,
-        view: View,
-        read_at: Instant,
-    ) -> Exit {
-        let wait = if plan.is_restore() {
-            RESTORE_WAIT
-        } else {
-            Duration::ZERO
-        };
-        self.prompt().await;
-        file.save(&plan)?;
-        let mut executor = Executor::with_view(admin, plan, view, read_at.into_std());
-        if let Some(drain) = drain {
-            executor = executor.with_drain(drain);
+    /// Returns the exit status of a command, except that the operator accepts a superseded restore.
+    fn conclude(&self, mut report: PlanReport) -> Exit {
+        if matches!(report.failure, Some(PlanFailure::Incomplete)) {
+            if !self.is_superseded(&report.execution) {
+                return Err(format!("the outcomes are {:?}", report.execution.outcomes).into());
+            }
+            report.failure = None;
         }
-        executor.read_registrations().await;
-        let options = self.execute_options(&file, wait);
-        let result = executor.run_saving(options, Some(&mut file), drop).await;
-        let execution = executor.finish();
-        file.save(&execution.plan)?;
-        self.note_unverified(&execution.view.unverified);
-        self.note_admissions(&execution.admissions);
-        self.expect_lower_limits(&execution.admissions);
-        let is_drain = !execution.plan.is_restore() && !execution.plan.drained().is_empty();
-        for admission in execution.admissions.iter().filter(|_| !is_drain) {
-            self.world
-                .check(|checker, cluster| checker.check_compared_first(cluster, admission));
+
+        let was_restored = report.was_restored;
+        report.into_result()?;
+        if !was_restored {
+            self.world.check(Checker::check_not_degraded);
         }
-        self.world.check(Checker::check_taken_back);
-        result?;
-        let is_complete = execution.is_complete(|name, _| self.is_replicated(name));
-        if !is_complete && !self.is_superseded(&execution) {
-            return Err(format!("the outcomes are {:?}", execution.outcomes).into());
-        }
-        self.world.check(Checker::check_not_degraded);
         Ok(())
     }
-}
-
-/// Lets `plan` replace the one in `file`.
-fn begin(plan: &mut Plan, file: &PlanFile, view: &View) -> Exit {
-    if let Some(previous) = file.plan() {
-        plan.supersede(previous, &view.cluster)?;
-    }
-    Ok(plan.begin_apply(&view.cluster)?)
 }

@@ -12,11 +12,12 @@ use klamm_protocol::BrokerId;
 use tokio::task::{JoinSet, spawn_local};
 use tokio::time::{Instant, sleep};
 
-use self::site::{DEADLINE, Incomplete, Lists, Site};
+use self::site::{Incomplete, Lists, Site};
 use crate::cluster::TICK;
 use crate::fault::{BadChange, Fault};
 use crate::scenario::{ClusterSpec, Command, Scenario};
 use crate::traffic::Traffic;
+use crate::units::DEADLINE;
 
 const HOST: BrokerId = BrokerId(1);
 const PEER: BrokerId = BrokerId(2);

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use klamm_client::leadership::PlanFile;
-use klamm_client::leadership::plan::{Cluster, Plan, PlanError, State, View};
+use klamm_client::leadership::plan::Plan;
+use klamm_client::leadership::{DrainFile, PlanFile};
 use klamm_client::{Admin, BrokerId};
-use tokio::time::Instant;
 
 use crate::checker::Checker;
 use crate::fault::BadChange;
@@ -79,44 +78,19 @@ impl Operator {
         brokers: &BTreeSet<BrokerId>,
         are_recopied: bool,
     ) -> Exit {
-        let view = self.read_for_moves(admin).await?;
-        let cluster = &view.cluster;
-        let path = self.default_path(cluster, brokers);
-        let mut file = PlanFile::open(&path)?;
-        self.close_stale(&mut file, cluster);
+        let source = DrainFile::Default(brokers.clone());
+        let recopied = brokers.iter().copied().filter(|_| are_recopied).collect();
+        let report = self.restore_command(admin, source, recopied).await?;
 
-        let mut plan = self.find_drain(cluster, brokers, file.plan())?;
-        self.has_inferred_drain.set(plan.is_inferred());
-        if are_recopied {
-            let others = self.drain_files().except(&path);
-            others.with_recopied(brokers).confirm_copies(cluster)?;
-            for &broker in brokers {
-                plan.refusals_mut().confirm_copy(broker);
-            }
-        }
-
-        if plan.state() != State::Restored {
-            self.begin_restore(admin, file, plan, view).await?;
-            file = PlanFile::open(&path)?;
-            plan = file.plan().expect("the restore has saved it").clone();
-        }
-        if file.plan().is_some() {
-            file.save_default(&plan)?;
-        }
-        Ok(())
+        self.has_inferred_drain
+            .set(report.execution.plan.is_inferred());
+        self.conclude(report)
     }
 
     /// `restore FILE`.
     pub(in crate::operator) async fn restore_stored(&self, admin: &Admin) -> Exit {
-        let mut file = PlanFile::open(&self.plan_file)?;
-        let view = self.read_for_moves(admin).await?;
-        self.close_stale(&mut file, &view.cluster);
-
-        let plan = file.plan().ok_or("the drain has saved no plan")?.clone();
-        if plan.state() == State::Restored {
-            return Ok(());
-        }
-        self.begin_restore(admin, file, plan, view).await
+        let source = DrainFile::Named(self.plan_file.clone());
+        self.conclude(self.restore_command(admin, source, BTreeSet::new()).await?)
     }
 
     pub(super) fn has_demoted_broker(&self) -> bool {
@@ -138,31 +112,6 @@ impl Operator {
             checker.check_elected(cluster, |_, id| drained.contains(&id));
         });
         Ok(())
-    }
-
-    /// Returns the `stored` drain of `brokers`, or else the one that the replica orders show.
-    fn find_drain(
-        &self,
-        cluster: &Cluster,
-        brokers: &BTreeSet<BrokerId>,
-        stored: Option<&Plan>,
-    ) -> Result<Plan, PlanError> {
-        let files = self.drain_files().list(cluster);
-        let records: Vec<_> = files.into_iter().map(|(_, plan)| plan).collect();
-        Plan::drain_to_restore(cluster, brokers, stored, &records)
-    }
-
-    async fn begin_restore(
-        &self,
-        admin: &Admin,
-        file: PlanFile,
-        mut plan: Plan,
-        view: View,
-    ) -> Exit {
-        plan.reopen_elections(&view.cluster);
-        plan.begin_restore(&view.cluster)?;
-        self.apply(admin, file, plan, None, view, Instant::now())
-            .await
     }
 }
 

@@ -3,24 +3,22 @@
 //! Unlike the simulator's operator, these repeat nothing and repair nothing. No checker judges
 //! them, because an override accepts the harm that a checker would report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::ready;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use klamm_client::leadership::plan::policy::Overrides;
-use klamm_client::leadership::plan::{
-    BalanceOptions, Cluster, Plan, ReassignmentJournal, RollPlan, View, plan_balance,
-    transfer_partitions,
-};
+use klamm_client::leadership::plan::{Cluster, Plan, ReassignmentJournal, RollPlan};
 use klamm_client::leadership::{
-    Check, CheckOptions, Drain, DrainFiles, Election, ExecuteOptions, Executor, PlanFile,
-    ReassignOptions, Reassigner, ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart,
-    Selection, WaveOptions, WholeCluster, find_unfit, read_view,
+    BalanceRequest, Check, CheckOptions, DrainFile, DrainFiles, DrainRequest, Election,
+    PlanOptions, PlanRequest, PlanRun, PlanStore, ReassignOptions, Reassigner,
+    ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart, Selection, TopicFilter,
+    TransferRequest, WaveOptions, WholeCluster,
 };
 use klamm_client::{Admin, BrokerId, ClientError, ElectionType, TopicPartition};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::evidence::Evidence;
 use super::reaction::Record;
@@ -30,7 +28,7 @@ use crate::world::World;
 
 /// `--topic`.
 const SELECTED: [&str; 3] = ["refused", "other", "kept"];
-/// `--exclude-topic`, which a reassignment and a check do not get.
+/// `--exclude-topic`, for the commands that [get it](Command::excludes_topic).
 const EXCLUDED: &str = "excluded";
 /// `--wait`.
 const WAIT: Duration = Duration::from_secs(5);
@@ -110,6 +108,12 @@ impl Command {
 
     pub(super) fn only_approves_stop(self) -> bool {
         matches!(self, Self::CheckStop | Self::RollWithoutDrain)
+    }
+
+    /// Whether the command gets `--exclude-topic`. A restore, a transfer and `apply` have no such flag.
+    pub(super) fn excludes_topic(self) -> bool {
+        use Command::{Apply, CheckStop, Reassign, Restore, Transfer};
+        !matches!(self, Restore | Transfer | Apply | Reassign | CheckStop)
     }
 
     /// Whether the command also gives broker 3 a leader.
@@ -192,11 +196,14 @@ impl<'a> Site<'a> {
     async fn prepare(&self, command: Command) -> Exit {
         match command {
             // These brokers are preferred but do not lead, so the drain changes no leader.
-            Command::Restore => self.drain([SUCCESSOR, BYSTANDER].into()).await,
+            Command::Restore => self.run_plan(self.drain(&[SUCCESSOR, BYSTANDER])).await,
             Command::Apply => {
-                let cluster = selected(&self.read().await?);
-                let plan = plan_balance(&cluster, None, &Default::default())?.plan;
-                Ok(PlanFile::open(self.file())?.save(&plan)?)
+                let mut options = PlanOptions::default();
+                options.dry_run = true;
+
+                let mut store = PlanStore::default();
+                PlanRun::prepare(&self.admin, self.balance(), &mut store, options, |_| {}).await?;
+                Ok(())
             }
             _ => Ok(()),
         }
@@ -205,11 +212,14 @@ impl<'a> Site<'a> {
     async fn execute(&self, command: Command) -> Exit {
         match command {
             Command::Elect => self.elect().await,
-            Command::Drain => self.drain([LEADER].into()).await,
-            Command::Restore => self.restore().await,
-            Command::Transfer => self.transfer().await,
-            Command::Balance => self.balance().await,
-            Command::Apply => self.apply().await,
+            Command::Drain => self.run_plan(self.drain(&[LEADER])).await,
+            Command::Restore => {
+                let source = DrainFile::Named(self.file());
+                self.run_plan(PlanRequest::Restore(source)).await
+            }
+            Command::Transfer => self.run_plan(self.transfer()).await,
+            Command::Balance => self.run_plan(self.balance()).await,
+            Command::Apply => self.run_plan(PlanRequest::Apply(self.file())).await,
             Command::Roll => self.roll(true).await,
             Command::RollWithoutDrain => self.roll(false).await,
             Command::Reassign => self.reassign().await,
@@ -238,52 +248,24 @@ impl<'a> Site<'a> {
         require(is_complete, format!("{:?}", election.finish()))
     }
 
-    async fn drain(&self, brokers: BTreeSet<BrokerId>) -> Exit {
-        let view = self.read().await?;
-        let mut drain = Drain::of_selected(brokers, |topic, _| SELECTED.contains(&topic));
-        let mut plan = drain
-            .plan(&self.admin, &view, None, &self.options())
-            .await?;
-        plan.begin_apply(&view.cluster)?;
-        self.run_plan(self.executor(plan, view).with_drain(drain))
-            .await
+    fn drain(&self, brokers: &[BrokerId]) -> PlanRequest {
+        let mut request = DrainRequest::new(brokers.iter().copied());
+        request.topics = selected_topics();
+        request.file = Some(self.file());
+        PlanRequest::Drain(request)
     }
 
-    async fn restore(&self) -> Exit {
-        let view = self.read().await?;
-        let mut plan = self.stored_plan()?;
-        plan.begin_restore(&view.cluster)?;
-        self.run_plan(self.executor(plan, view)).await
+    fn transfer(&self) -> PlanRequest {
+        let mut request = TransferRequest::new("refused", SUCCESSOR);
+        request.file = Some(self.file());
+        PlanRequest::Transfer(request)
     }
 
-    async fn transfer(&self) -> Exit {
-        let view = self.read().await?;
-        let mut plan = transfer_partitions(&view.cluster, "refused", [0], SUCCESSOR)?;
-        plan.begin_apply(&view.cluster)?;
-        self.run_plan(self.executor(plan, view)).await
-    }
-
-    async fn balance(&self) -> Exit {
-        let view = self.read().await?;
-        let mut cluster = selected(&view);
-        let is_selected = |topic: &str, _: &_| SELECTED.contains(&topic);
-        for result in find_unfit(&self.admin, &view, &self.options(), is_selected).await {
-            cluster.unfit.add(&result.unfit);
-        }
-
-        let mut options = BalanceOptions::default();
-        options.keep_drains(&view.cluster, false);
-        let mut plan = plan_balance(&cluster, None, &options)?.plan;
-        plan.begin_apply(&view.cluster)?;
-        self.run_plan(self.executor(plan, view)).await
-    }
-
-    async fn apply(&self) -> Exit {
-        let view = self.read().await?;
-        let mut plan = self.stored_plan()?;
-        plan.require_kept_drains(&view.cluster)?;
-        plan.begin_apply(&view.cluster)?;
-        self.run_plan(self.executor(plan, view).saved()).await
+    fn balance(&self) -> PlanRequest {
+        let mut request = BalanceRequest::default();
+        request.topics = selected_topics();
+        request.file = Some(self.file());
+        PlanRequest::Balance(request)
     }
 
     /// Runs the half of a roll that approves the leader's stop.
@@ -344,45 +326,20 @@ impl<'a> Site<'a> {
         require(outcome.passed, format!("{:?}", outcome.assessment.problems))
     }
 
-    fn executor(&self, plan: Plan, view: View) -> Executor<'_> {
-        Executor::with_view(&self.admin, plan, view, Instant::now().into_std())
-    }
-
-    async fn run_plan(&self, mut executor: Executor<'_>) -> Exit {
-        if self.flags.is_dry_run {
-            executor.compare_leaders(&self.options()).await;
-            return Ok(());
-        }
-
-        let mut file = PlanFile::open(self.file())?;
-        let run = executor.run_saving(self.options(), Some(&mut file), drop);
-        let result = run.await;
-        let execution = executor.finish();
-        file.save(&execution.plan)?;
-        result?;
-
-        let is_complete = execution.is_complete(|topic, _| SELECTED.contains(&topic));
-        require(is_complete, format!("{:?}", execution.outcomes))
-    }
-
-    async fn read(&self) -> Result<View, Box<dyn Error>> {
-        let view = read_view(&self.admin, Default::default()).await?;
-        Ok(view.for_moves())
-    }
-
-    fn options(&self) -> ExecuteOptions {
-        let mut options = ExecuteOptions::default();
+    async fn run_plan(&self, request: PlanRequest) -> Exit {
+        let mut options = PlanOptions::default();
+        options.dry_run = self.flags.is_dry_run;
         options.strict = self.flags.strict;
         options.overrides = self.flags.overrides.clone();
-        options.leader_wait = Some(WAIT);
-        options.excluded_topics = vec![EXCLUDED.to_owned()];
-        options.drain_files = self.drain_files();
-        options
-    }
+        options.wait = Some(WAIT);
 
-    fn stored_plan(&self) -> Result<Plan, Box<dyn Error>> {
-        let file = PlanFile::open(self.file())?;
-        Ok(file.plan().ok_or("no plan was saved")?.clone())
+        let mut store = PlanStore::new(self.drain_files());
+        let mut run = PlanRun::prepare(&self.admin, request, &mut store, options, |_| {}).await?;
+        let report = run.execute(|_| {}).await?;
+
+        let outcomes = format!("{:?}", report.execution.outcomes);
+        let result = report.into_result().map(drop);
+        result.map_err(|failure| format!("{failure}: {outcomes}").into())
     }
 
     fn file(&self) -> PathBuf {
@@ -394,11 +351,11 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Returns the cluster with only the selected topics.
-fn selected(view: &View) -> Cluster {
-    let mut cluster = view.cluster.clone();
-    cluster.topics.retain(|name, _| SELECTED.contains(&&**name));
-    cluster
+fn selected_topics() -> TopicFilter {
+    TopicFilter {
+        included: SELECTED.map(str::to_owned).into(),
+        excluded: vec![EXCLUDED.to_owned()],
+    }
 }
 
 fn read_topics(world: &World) -> Topics {

@@ -120,7 +120,7 @@ impl Reaction {
         if command == Command::Restore {
             demoted.remove("refused");
         }
-        if command == Command::Reassign && !demoted.is_empty() {
+        if !command.excludes_topic() && !demoted.is_empty() {
             demoted.insert("excluded");
         }
 

@@ -9,24 +9,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use fastrand::Rng;
-use klamm_client::leadership::plan::{Plan, State};
+use klamm_client::leadership::plan::Plan;
 use klamm_client::leadership::{
-    Drain, DrainDeadline, DrainFiles, Election, ExecuteOptions, Execution, Executor, Handover,
-    LeadershipError, Outcome, PlanFile, WaveOptions, WholeCluster, read_view,
+    DrainFiles, DrainRequest, Election, Execution, Outcome, PlanFailure, PlanFile, PlanOptions,
+    PlanRequest, PlanRun, PlanStore, WaveOptions, WholeCluster,
 };
 use klamm_client::{Admin, BrokerId, ElectionType};
 use tokio::task::LocalSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use crate::cluster::{Cluster, Process};
 use crate::fault::BadChange;
 use crate::scenario::{ClusterSpec, Restart, START};
+use crate::units::{self, DEADLINE};
 use crate::world::World;
-
-/// The `--deadline` of the drain unit.
-pub(super) const DEADLINE: Duration = Duration::from_secs(120);
-/// The `--wait` of the restore unit.
-const RESTORE_WAIT: Duration = Duration::from_secs(30 * 60);
 
 /// `Ok` stands for exit status 0.
 pub(super) type Exit<T = ()> = Result<T, Box<dyn Error>>;
@@ -37,7 +33,7 @@ pub(super) type Lists = BTreeMap<(String, i32), Vec<BrokerId>>;
 /// The failure of a run that has a report.
 #[derive(Debug)]
 pub(super) struct Incomplete {
-    error: Option<LeadershipError>,
+    failure: PlanFailure,
     pub(super) outcomes: Vec<Outcome>,
 }
 
@@ -135,19 +131,10 @@ impl Site {
         deadline: Duration,
         requests: u64,
     ) -> Exit<Execution> {
-        let deadline = DrainDeadline::after(deadline);
+        let command = units::drain(host, self.hook_file(host), deadline);
+        let drain = async |admin: &Admin| run_plan(admin, self.files(host), command.clone()).await;
         let name = format!("drain {host} --deadline");
-        self.execute(&name, requests, async |admin| {
-            let view = read_view(admin, Default::default()).await?;
-            let mut file = PlanFile::open(self.hook_file(host))?;
-            file.close_stale(&view.cluster);
-
-            let drain = Drain::new([host].into());
-            let mut handover = Handover::new(admin, &drain, deadline, view, Some(&mut file))?;
-            let result = handover.run(&self.options(host), drop).await;
-            require_complete(result, handover.finish())
-        })
-        .await
+        self.execute(&name, requests, drain).await
     }
 
     /// Runs the restore unit, unless the host has no plan.
@@ -157,25 +144,23 @@ impl Site {
             return Ok(());
         }
 
-        let restore = async |admin: &Admin| self.restore(admin, host, path.clone()).await;
+        let command = units::restore(path);
+        let restore =
+            async |admin: &Admin| run_plan(admin, self.files(host), command.clone()).await;
         let name = format!("restore on host {host}");
-        self.execute(&name, u64::MAX, restore).await
+        self.execute(&name, u64::MAX, restore).await.map(drop)
     }
 
     /// Runs a lasting drain, as an operator does. Its file is at `path`.
     pub(super) async fn lasting_drain(&self, broker: BrokerId, path: PathBuf) -> Exit {
-        let name = format!("drain {broker}");
-        self.execute(&name, u64::MAX, async |admin| {
-            let view = read_view(admin, Default::default()).await?.for_moves();
-            let options = ExecuteOptions::default();
-            let mut drain = Drain::new([broker].into());
-            let mut plan = drain.plan(admin, &view, None, &options).await?;
-            plan.begin_apply(&view.cluster)?;
+        let mut request = DrainRequest::new([broker]);
+        request.file = Some(path);
 
-            let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
-            run_plan(executor.with_drain(drain), options, PlanFile::open(&path)?).await
-        })
-        .await
+        let command = (PlanRequest::Drain(request), PlanOptions::default());
+        let drain =
+            async |admin: &Admin| run_plan(admin, DrainFiles::default(), command.clone()).await;
+        let name = format!("drain {broker}");
+        self.execute(&name, u64::MAX, drain).await.map(drop)
     }
 
     /// Runs the timer's command. Returns the brokers that it has demoted.
@@ -214,29 +199,8 @@ impl Site {
         home
     }
 
-    fn options(&self, host: BrokerId) -> ExecuteOptions {
-        let mut options = ExecuteOptions::default();
-        options.drain_files = DrainFiles::new(self.home(host));
-        options
-    }
-
-    async fn restore(&self, admin: &Admin, host: BrokerId, path: PathBuf) -> Exit {
-        let view = read_view(admin, Default::default()).await?.for_moves();
-        let mut file = PlanFile::open(path)?;
-        file.close_stale(&view.cluster);
-
-        let mut plan = file.plan().ok_or("no plan was saved")?.clone();
-        if plan.state() == State::Restored {
-            return Ok(());
-        }
-        plan.reopen_elections(&view.cluster);
-        plan.begin_restore(&view.cluster)?;
-
-        let mut options = self.options(host);
-        options.wait = RESTORE_WAIT;
-        options.leader_wait = Some(RESTORE_WAIT);
-        let executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
-        run_plan(executor, options, file).await
+    fn files(&self, host: BrokerId) -> DrainFiles {
+        DrainFiles::new(self.home(host))
     }
 
     /// Runs a command in a process of its own, which is killed after this many `requests`.
@@ -279,28 +243,25 @@ impl Site {
     }
 }
 
-async fn run_plan(mut executor: Executor<'_>, options: ExecuteOptions, mut file: PlanFile) -> Exit {
-    let result = executor.run_saving(options, Some(&mut file), drop).await;
-    let execution = executor.finish();
-    file.save(&execution.plan)?;
-    require_complete(result, execution).map(drop)
-}
+async fn run_plan(
+    admin: &Admin,
+    files: DrainFiles,
+    (request, options): (PlanRequest, PlanOptions),
+) -> Exit<Execution> {
+    let mut store = PlanStore::new(files);
+    let mut run = PlanRun::prepare(admin, request, &mut store, options, |_| {}).await?;
+    let report = run.execute(|_| {}).await?;
 
-fn require_complete(result: Result<(), LeadershipError>, execution: Execution) -> Exit<Execution> {
-    if result.is_ok() && execution.is_complete(|_, _| true) {
-        return Ok(execution);
-    }
-    Err(Box::new(Incomplete {
-        error: result.err(),
-        outcomes: execution.outcomes,
-    }))
+    let outcomes = report.execution.outcomes.clone();
+    let result = report.into_result();
+    Ok(result.map_err(|failure| Incomplete { failure, outcomes })?)
 }
 
 impl fmt::Display for Incomplete {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.error {
-            Some(error) => write!(f, "{error}"),
-            None => write!(f, "the outcomes are {:?}", self.outcomes),
+        match &self.failure {
+            PlanFailure::Incomplete => write!(f, "the outcomes are {:?}", self.outcomes),
+            failure => write!(f, "{failure}"),
         }
     }
 }
