@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
+use klamm_client::leadership::PlanRequest;
 
-use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::output::Output;
@@ -29,6 +30,7 @@ pub(crate) struct ApplyArgs {
 }
 
 pub(crate) fn run(args: &ApplyArgs, out: &Output) -> Result<Exit, Problem> {
-    let path = args.file.as_deref().or(args.plan.as_deref());
-    Session::new(Source::Stored, path.into(), &args.common, out)?.run_stored()
+    let path = args.file.as_ref().or(args.plan.as_ref());
+    let path = path.expect("the parser requires one of them");
+    Session::new(PlanRequest::Apply(path.clone()), &args.common, out)?.run()
 }

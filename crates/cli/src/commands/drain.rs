@@ -5,22 +5,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use klamm_client::leadership::{Drain, DrainDeadline, Execution};
-use klamm_client::{Admin, BrokerId};
-use klamm_plan::{View, drained_by_order};
+use klamm_client::BrokerId;
+use klamm_client::leadership::{DrainDeadline, DrainRequest, Execution, PlanRequest};
 
 use crate::connect::Target;
-use crate::engines::leadership::{
-    BrokerSelection, CommonArgs, EPILOGUE, Location, Planned, Scope, Session, Source,
-};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session};
 use crate::ui::command::flag;
 use crate::ui::duration::{self, Shown};
-use crate::ui::errors::{Problem, plan_problem};
+use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
-use crate::ui::patterns::TopicArg;
-use crate::ui::progress::reading;
+use crate::ui::patterns::{TopicArg, patterns};
 use crate::ui::table::named_brokers;
 
 /// No leader moves in the first three seconds.
@@ -85,59 +81,24 @@ pub(crate) fn run(args: &DrainArgs, out: &Output) -> Result<Exit, Problem> {
             .next("drain each broker's directories with a separate command"));
     }
 
-    let selection = BrokerSelection::new(&args.brokers, &args.rack);
-    let select =
-        async |admin: &Admin, view: &View| select(args, &selection, admin, view, out).await;
-    if let Some(deadline) = deadline {
-        let session = Session::new(Source::New, Location::Nowhere, &args.common, out)?;
-        return session.hand_over(deadline, args.plan.as_deref(), select);
+    let mut request = DrainRequest::new(args.brokers.iter().copied());
+    request.racks.clone_from(&args.rack);
+    request.topics.included = patterns(&args.topic);
+    request.topics.excluded = patterns(&args.exclude_topic);
+    request.log_dirs.clone_from(&args.log_dir);
+    request.avoided.extend(&args.exclude_broker);
+    request.deadline = deadline;
+    request.file.clone_from(&args.plan);
+    if request.lacks_file() && !args.common.execution.dry_run {
+        return Err(missing_plan(args, out));
     }
-
-    // An excluded topic accepts an outage, so the drain still prepares the whole broker's stop.
-    let is_whole = args.topic.is_empty() && args.log_dir.is_empty();
-    let location = match args.plan.as_deref() {
-        Some(path) => Location::File(path),
-        None if is_whole => Location::Drain(&selection),
-        None if args.common.execution.dry_run => Location::Nowhere,
-        None => return Err(missing_plan(args, out)),
-    };
 
     let alternative = |execution: &Execution| without_refused(args, execution).unwrap_or_default();
-    let session = Session::new(Source::New, location, &args.common, out)?
-        .excluding(&args.exclude_topic)
-        .with_alternative(&alternative);
-    session.run(async |admin, view, stored, options| {
-        let (mut drain, scope) = select(admin, view).await?;
-        let plan = reading(admin, out, drain.plan(admin, view, stored, options)).await;
-        let plan = plan.map_err(plan_problem)?;
-        Ok(Planned {
-            scope: Some(scope),
-            drain: Some(drain),
-            last_resorts: drained_by_order(&view.cluster, stored),
-            ..plan.into()
-        })
-    })
-}
-
-/// Returns the drain that the arguments describe, and its partitions.
-async fn select(
-    args: &DrainArgs,
-    selection: &BrokerSelection,
-    admin: &Admin,
-    view: &View,
-    out: &Output,
-) -> Result<(Drain<'static>, Scope), Problem> {
-    let brokers = selection.resolve(admin).await?;
-    let mut scope = Scope::new(view, &args.topic, &args.exclude_topic, out)?;
-    if let ([broker], [_, ..]) = (&args.brokers[..], &args.log_dir[..]) {
-        scope.limit_to_log_dirs(view, *broker, &args.log_dir)?;
+    let session = Session::new(PlanRequest::Drain(request), &args.common, out)?;
+    match deadline {
+        Some(_) => session.run(),
+        None => session.with_alternative(&alternative).run(),
     }
-
-    let selected = scope.clone();
-    let is_selected = move |topic: &str, index| selected.contains(topic, index);
-    let mut drain = Drain::of_selected(brokers.clone(), is_selected);
-    drain.avoided.extend(&args.exclude_broker);
-    Ok((drain, scope))
 }
 
 fn deadline(text: &str) -> Result<Duration, String> {

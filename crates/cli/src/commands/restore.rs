@@ -1,13 +1,13 @@
 //! `klamm restore`: reverts a saved plan.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use klamm_client::BrokerId;
+use klamm_client::leadership::{DrainFile, PlanRequest};
 
-use crate::engines::leadership::{
-    BrokerSelection, CommonArgs, EPILOGUE, Location, Session, Source,
-};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session};
 use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
@@ -52,30 +52,28 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(crate) fn run(args: &RestoreArgs, out: &Output) -> Result<Exit, Problem> {
-    let drained;
-    let location = match (args.plan.as_deref(), &args.operands[..]) {
-        (Some(path), _) => Location::File(path),
-        (None, [path]) if path.is_file() || broker_ids(path).is_none() => Location::File(path),
-        (None, operands) => {
-            drained = select_brokers(operands)?;
-            Location::Drain(&drained)
+    let source = match (&args.plan, &args.operands[..]) {
+        (Some(path), _) => DrainFile::Named(path.clone()),
+        (None, [path]) if path.is_file() || broker_ids(path).is_none() => {
+            DrainFile::Named(path.clone())
         }
+        (None, operands) => DrainFile::Default(select_brokers(operands)?),
     };
 
-    Session::new(Source::Reversed, location, &args.common, out)?
+    Session::new(PlanRequest::Restore(source), &args.common, out)?
         .with_recopied(&args.recopied)
-        .run_stored()
+        .run()
 }
 
-fn select_brokers(operands: &[PathBuf]) -> Result<BrokerSelection, Problem> {
-    let mut ids = Vec::new();
+fn select_brokers(operands: &[PathBuf]) -> Result<BTreeSet<BrokerId>, Problem> {
+    let mut ids = BTreeSet::new();
     for operand in operands {
         ids.extend(broker_ids(operand).ok_or_else(|| {
             Problem::misuse(format!("{} is not a broker id", operand.display()))
                 .next("pass the brokers of one drain, or one plan file")
         })?);
     }
-    Ok(BrokerSelection::new(&ids, &[]))
+    Ok(ids)
 }
 
 fn broker_ids(operand: &Path) -> Option<Vec<BrokerId>> {

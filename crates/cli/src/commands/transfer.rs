@@ -4,15 +4,14 @@ use std::path::PathBuf;
 
 use clap::Args;
 use klamm_client::BrokerId;
-use klamm_plan::{Cluster, Plan, PlanError, transfer_partitions};
+use klamm_client::leadership::{PlanRequest, TransferRequest};
 
-use crate::engines::leadership::{CommonArgs, EPILOGUE, Session, Source, no_topic_matches};
-use crate::ui::errors::{Problem, plan_problem};
+use crate::engines::leadership::{CommonArgs, EPILOGUE, Session};
+use crate::ui::errors::Problem;
 use crate::ui::exit::Exit;
 use crate::ui::number::node_id;
 use crate::ui::output::Output;
 use crate::ui::partitions::PartitionSet;
-use crate::ui::patterns::TopicArg;
 
 /// Make an in-sync replica the leader of a partition.
 ///
@@ -41,8 +40,13 @@ pub(crate) struct TransferArgs {
 }
 
 pub(crate) fn run(args: &TransferArgs, out: &Output) -> Result<Exit, Problem> {
-    let session = Session::new(Source::New, args.plan.as_deref().into(), &args.common, out)?;
-    session.run(async |_, view, _, _| plan(args, &view.cluster))
+    let mut request = TransferRequest::new(&args.topic, args.to);
+    request.partitions = match &args.partition {
+        PartitionSet::Numbers(indexes) => Some(indexes.clone()),
+        PartitionSet::All => None,
+    };
+    request.file.clone_from(&args.plan);
+    Session::new(PlanRequest::Transfer(request), &args.common, out)?.run()
 }
 
 /// Unlike a list, a single index may have a sign.
@@ -51,24 +55,4 @@ fn partitions(text: &str) -> Result<PartitionSet, String> {
         Ok(index @ 0..) => Ok(PartitionSet::Numbers(vec![index])),
         _ => text.parse(),
     }
-}
-
-fn plan(args: &TransferArgs, cluster: &Cluster) -> Result<Plan, Problem> {
-    let (topic, to) = (&*args.topic, args.to);
-    let indexes = match (&args.partition, cluster.topics.get(topic)) {
-        (PartitionSet::Numbers(numbers), _) => numbers.clone(),
-        (PartitionSet::All, Some(it)) => it.partitions.iter().map(|it| it.index).collect(),
-        (PartitionSet::All, None) => return Err(no_topic_matches(&TopicArg::Name(topic.into()))),
-    };
-    transfer_partitions(cluster, topic, indexes.iter().copied(), to).map_err(|error| {
-        let mut partitions = indexes
-            .iter()
-            .filter_map(|it| cluster.partition(topic, *it));
-        match (&error, partitions.find(|it| !it.replicas.contains(&to))) {
-            (PlanError::NotAReplica { .. }, Some(it)) if indexes.len() > 1 => {
-                plan_problem(error).next(format!("remove {} from --partition", it.index))
-            }
-            _ => plan_problem(error),
-        }
-    })
 }

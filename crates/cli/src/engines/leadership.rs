@@ -1,20 +1,21 @@
-//! The workflow of the commands that execute a plan: `drain`, `restore`, `transfer`, `balance` and
-//! `apply`. They differ only in how they obtain the plan. [`Session`] does the rest.
+//! The flags, the prompt and the output of the commands that execute a plan: `drain`, `restore`,
+//! `transfer`, `balance` and `apply`. Each builds a request, which [`Session`] passes to the library's
+//! [`PlanRun`](klamm_client::leadership::PlanRun).
 
 mod admission;
 mod args;
-mod journal;
 mod load;
 mod maintenance;
+mod notices;
 mod obstacle;
 mod overrides;
 mod pace;
+mod problems;
 mod records;
 mod render;
-mod restore;
+mod results;
 mod scope;
 mod session;
-mod store;
 mod topic_summary;
 
 use klamm_client::leadership::LeadershipError;
@@ -26,19 +27,15 @@ pub(crate) use admission::{
     warn_about_demotion, warn_about_gaps, warn_about_preview, warn_about_unfit,
 };
 pub(crate) use args::{CommonArgs, EPILOGUE, ExecutionArgs};
-pub(crate) use journal::{Journal, open_problem, overwrite_problem, save_problem};
-pub(crate) use load::Weights;
-pub(crate) use maintenance::{warn_about_drains, warn_about_kept_drains, warn_about_reassignment};
+pub(crate) use maintenance::warn_about_drains;
 pub(crate) use obstacle::obstacle_advice;
 pub(crate) use pace::{
     PaceArgs, not_serving_advice, note_backoff, show_paced_time, stall_advice, warn_about_lag,
 };
+pub(crate) use problems::{open_problem, overwrite_problem, save_problem};
 pub(crate) use records::{Fault, Procedure, REPEAT, deletion};
-pub(crate) use scope::{
-    BrokerSelection, Scope, brokers_in_rack, require_matches, warn_if_unmatched,
-};
-pub(crate) use session::{Planned, Session, Source};
-pub(crate) use store::Location;
+pub(crate) use scope::{brokers_in_rack, require_matches, warn_if_unmatched};
+pub(crate) use session::Session;
 pub(crate) use topic_summary::{PartitionResult, summarize_by_topic};
 
 use crate::ui::errors::Problem;

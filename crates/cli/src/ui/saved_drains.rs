@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_client::leadership::{DrainFile, DrainFiles};
+use klamm_client::leadership::{DrainFile, DrainFiles, PlanFileError};
 use klamm_plan::{BrokerId, Cluster};
 
 use crate::ui::errors::Problem;
@@ -22,11 +22,14 @@ pub(crate) fn confirm_copies(
     cluster: &Cluster,
 ) -> Result<(), Problem> {
     let confirmed = files.with_recopied(recopied).confirm_copies(cluster);
-    confirmed.map_err(|error| {
-        Problem::failure("failed to end a recorded compaction in a drain's default file")
-            .because(error.to_string())
-            .next("wait for any other klamm command to finish, and repeat this one")
-    })
+    confirmed.map_err(|error| compaction_problem(&error))
+}
+
+/// Explains why the compaction of a broker that has copied its replicas again is still recorded.
+pub(crate) fn compaction_problem(error: &PlanFileError) -> Problem {
+    Problem::failure("failed to end a recorded compaction in a drain's default file")
+        .because(error.to_string())
+        .next("wait for any other klamm command to finish, and repeat this one")
 }
 
 /// Returns the commands that end the drains of `brokers`. Those of saved drains without a refusal

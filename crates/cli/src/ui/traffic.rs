@@ -18,12 +18,22 @@ pub(crate) async fn sample(
     duration: Duration,
     out: &Output,
 ) -> Result<TrafficSample, LeadershipError> {
+    let sample = sample_traffic(admin, view, selected, unit, duration);
+    sampling(unit, duration, out, sample).await
+}
+
+/// Runs `work`, which samples the traffic for about `duration`, and shows its progress.
+pub(crate) async fn sampling<T>(
+    unit: LoadUnit,
+    duration: Duration,
+    out: &Output,
+    work: impl Future<Output = T>,
+) -> T {
     let label = match unit {
         LoadUnit::Records => "sampling end offsets",
         _ => "sampling log sizes",
     };
-    let sample = sample_traffic(admin, view, selected, unit, duration);
-    timed(label, duration, out, sample).await
+    timed(label, duration, out, work).await
 }
 
 /// Formats a rate with three significant digits, such as `1.25 MB/s`.

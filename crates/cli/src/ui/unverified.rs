@@ -23,21 +23,23 @@ pub(crate) struct StrictArgs {
 impl StrictArgs {
     /// Prints a warning for each item, and then fails if there is one and `--strict` is set.
     pub(crate) fn enforce(self, unverified: &[Unverified], out: &Output) -> Result<(), Problem> {
-        const MAX_REASONS: usize = 2;
-
         warn(unverified, out);
         if !self.strict || unverified.is_empty() {
             return Ok(());
         }
-
-        // No new leader has been compared yet, so the risk of a lenient run is unknown.
-        let reasons: BTreeSet<_> = unverified.iter().map(|item| &item.reason).collect();
-        Err(
-            Problem::failure("the cluster's state was not fully verified")
-                .because(abridged(reasons, MAX_REASONS))
-                .next("remove the causes above, and repeat this command"),
-        )
+        Err(strict_problem(unverified))
     }
+}
+
+/// Explains that `--strict` has stopped a command, after the warnings about these items.
+pub(crate) fn strict_problem(unverified: &[Unverified]) -> Problem {
+    const MAX_REASONS: usize = 2;
+
+    // No new leader has been compared yet, so the risk of a lenient run is unknown.
+    let reasons: BTreeSet<_> = unverified.iter().map(|item| &item.reason).collect();
+    Problem::failure("the cluster's state was not fully verified")
+        .because(abridged(reasons, MAX_REASONS))
+        .next("remove the causes above, and repeat this command")
 }
 
 /// Prints a "not verified" warning for each item.

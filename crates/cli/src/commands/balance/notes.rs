@@ -1,54 +1,14 @@
 //! Tells the operator what a balance leaves undone or makes worse, before the prompt.
 
-use std::path::Path;
-
-use klamm_client::leadership::Admission;
-use klamm_plan::{Balance, Cluster, Plan, SkewedTopic, View, Withheld};
+use klamm_plan::{Balance, SkewedTopic, Withheld};
 
 use super::{BalanceArgs, Weight};
-use crate::engines::leadership::{overwrite_problem, warn_about_gaps, warn_about_reassignment};
 use crate::ui::command;
 use crate::ui::duration::Shown;
-use crate::ui::errors::Problem;
 use crate::ui::output::Output;
 use crate::ui::table::{abridged, named_brokers, plural};
 
 const MAX_NAMED_TOPICS: usize = 5;
-
-/// Fails if the `stored` plan rules out a new balance in its file, and warns if they would merge.
-pub(super) fn review_plan_file(
-    path: &Path,
-    stored: &Plan,
-    cluster: &Cluster,
-    out: &Output,
-) -> Result<(), Problem> {
-    let joins = stored.joins_new_balance(cluster);
-    if joins.map_err(|error| overwrite_problem(path, &error))? {
-        out.warn(&format!(
-            "{} holds an earlier balance. This one adds to it, so a restore of that file will undo \
-             both; to keep them apart, choose another file",
-            path.display()
-        ));
-    }
-    Ok(())
-}
-
-pub(super) fn review_reassignment(view: &View, out: &Output) {
-    let effect = "This balance keeps the leaders of those topics. In other topics, it can give \
-                  leadership to a broker that is being retired, unless --exclude-broker names it";
-    warn_about_reassignment(view, effect, out);
-}
-
-/// Warns that a balance avoids the unfit replicas of `result`.
-pub(super) fn warn_about_avoided(result: &Admission, out: &Output) {
-    warn_about_gaps(&result.gaps, out);
-    if !result.is_admitted() {
-        out.warn(&format!(
-            "{}. This balance avoids those replicas; see docs/guides/refused-broker.md",
-            result.detail
-        ));
-    }
-}
 
 pub(super) fn explain(balance: &Balance, args: &BalanceArgs, out: &Output) {
     warn_about_brokers(balance, out);

@@ -7,7 +7,7 @@ use klamm_client::{Admin, TopicPartition};
 
 use super::request::Request;
 use crate::connect::read_problem;
-use crate::engines::leadership::Journal;
+use crate::engines::leadership::{open_problem, overwrite_problem, save_problem};
 use crate::ui::errors::{Problem, plan_problem};
 
 /// Saves the election as a plan file for `klamm apply`. The election's progress is not recorded in
@@ -20,16 +20,16 @@ pub(super) async fn save(
     planned: &[TopicPartition],
     path: &Path,
 ) -> Result<PlanFile, Problem> {
-    let mut journal = Journal::open(path)?;
+    let mut file = PlanFile::open(path).map_err(|error| open_problem(path, &error))?;
     let view = read_view(admin, ViewOptions::METADATA).await;
     let cluster = view.map_err(read_problem)?.for_moves().cluster;
 
-    let drain = journal.stored().filter(|plan| !plan.drained().is_empty());
+    let drain = file.plan().filter(|plan| !plan.drained().is_empty());
     if !request.dry_run
         && let Some(drain) = drain
     {
         drain.verify_cluster(&cluster).map_err(plan_problem)?;
-        return Ok(journal.into_file());
+        return Ok(file);
     }
 
     // A topic may have been deleted since it was selected.
@@ -39,7 +39,11 @@ pub(super) async fn save(
     let mut plan = klamm_plan::elect(&cluster, existing.map(|tp| (&*tp.topic, tp.partition.0)))
         .map_err(plan_problem)?;
 
-    journal.admit(&mut plan, &cluster)?;
-    journal.save(&plan)?;
-    Ok(journal.into_file())
+    if let Some(stored) = file.plan() {
+        let merged = plan.supersede(stored, &cluster);
+        merged.map_err(|error| overwrite_problem(path, &error))?;
+    }
+    file.save(&plan)
+        .map_err(|error| save_problem(path, &error))?;
+    Ok(file)
 }

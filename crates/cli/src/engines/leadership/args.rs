@@ -2,6 +2,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Args;
+use klamm_client::leadership::PlanOptions;
 
 use super::PaceArgs;
 use crate::connect::ConnectionArgs;
@@ -68,6 +69,21 @@ pub(crate) struct ExecutionArgs {
     /// Output format.
     #[arg(long, value_name = "FORMAT", default_value = "table")]
     pub(crate) output: Format,
+}
+
+impl CommonArgs {
+    pub(super) fn options(&self) -> PlanOptions {
+        let execution = &self.execution;
+        let mut options = PlanOptions::default();
+        options.dry_run = execution.dry_run;
+        options.wait = execution.wait;
+        options.batch_size = execution.batch_size.unwrap_or(options.batch_size);
+        options.pause = execution.pause.unwrap_or_default();
+        options.pace = self.pace.is_paced(execution);
+        options.strict = self.strict.strict;
+        options.overrides = self.overrides.overrides();
+        options
+    }
 }
 
 impl ExecutionArgs {

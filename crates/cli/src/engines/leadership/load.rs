@@ -11,7 +11,7 @@ use crate::ui::table::{Align, Look, Table};
 use crate::ui::traffic::byte_rate;
 
 /// The load of each partition that a balance has weighed.
-pub(crate) struct Weights {
+pub(super) struct Weights {
     unit: Unit,
     partitions: Vec<(PartitionId, f64)>,
 }
@@ -40,13 +40,13 @@ struct Row {
 
 impl Weights {
     /// Takes the weights of `cluster`'s partitions, which must be their log sizes.
-    pub(crate) fn of_sizes(cluster: &Cluster) -> Self {
+    pub(super) fn of_sizes(cluster: &Cluster) -> Self {
         Self::new(Unit::Bytes, cluster, |_, partition| {
             partition.leader.map(|_| partition.weight as f64)
         })
     }
 
-    pub(crate) fn of_sample(cluster: &Cluster, sample: &LoadSample) -> Self {
+    pub(super) fn of_sample(cluster: &Cluster, sample: &LoadSample) -> Self {
         let unit = match sample.unit() {
             LoadUnit::Records => Unit::RecordsPerSecond,
             _ => Unit::BytesPerSecond,
@@ -66,7 +66,7 @@ impl Weights {
         Self { unit, partitions }
     }
 
-    pub(crate) fn are_zero(&self) -> bool {
+    pub(super) fn are_zero(&self) -> bool {
         self.partitions.iter().all(|&(_, weight)| weight == 0.0)
     }
 

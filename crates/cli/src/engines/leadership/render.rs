@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_client::leadership::{Execution, Outcome};
+use klamm_client::leadership::{Execution, Outcome, PlanReport};
 use klamm_client::{BrokerId, ErrorCode};
 use klamm_plan::advice::is_internal_topic;
 use klamm_plan::{Cluster, Move, Obstacle};
@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::load::LoadReport;
 use super::{
-    AdmissionRow, PartitionResult, Scope, caveats, obstacle_advice, proven_leaders,
-    summarize_by_topic, untested,
+    AdmissionRow, PartitionResult, caveats, obstacle_advice, proven_leaders, summarize_by_topic,
+    untested,
 };
 use crate::ui::chart::{BrokerRow, chart};
 use crate::ui::duration::Shown;
@@ -45,7 +45,7 @@ pub(super) struct Report<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     admissions: Vec<AdmissionRow>,
     #[serde(skip)]
-    pub(super) is_complete: bool,
+    is_complete: bool,
     #[serde(skip)]
     caveats: String,
     /// The brokers of a drain that has left them no partition to lead.
@@ -102,7 +102,8 @@ impl<'a> Report<'a> {
         }
     }
 
-    pub(super) fn new(execution: &'a Execution, scope: Option<&Scope>, dry_run: bool) -> Self {
+    pub(super) fn new(run: &'a PlanReport, dry_run: bool) -> Self {
+        let execution = &run.execution;
         let plan = &execution.plan;
         let mut report = Self::empty(
             if plan.is_restore() {
@@ -138,8 +139,7 @@ impl<'a> Report<'a> {
                 is_settled: execution.is_settled(change, outcome),
             });
         }
-        let is_selected = |topic: &str, index| scope.is_some_and(|it| it.contains(topic, index));
-        for led in execution.remaining_leaderships(is_selected) {
+        for led in &run.remaining {
             report.still_leading.push(StillLeading {
                 topic: led.partition.0.to_string(),
                 partition: led.partition.1,
@@ -152,7 +152,7 @@ impl<'a> Report<'a> {
         report.admissions = execution.admissions.iter().map(Into::into).collect();
         report.caveats = caveats(&execution.admissions, &BTreeSet::new());
         report.is_handover = plan.is_handover();
-        report.is_complete = execution.is_complete(is_selected);
+        report.is_complete = run.is_complete;
 
         let drained = plan.drained();
         let has_drained = !dry_run && !plan.is_restore() && report.is_complete;
@@ -178,12 +178,7 @@ impl<'a> Report<'a> {
             .collect();
     }
 
-    /// Counts the selected partitions that the drained brokers still lead.
-    pub(super) fn count_leaders_left(&self) -> usize {
-        self.still_leading.len()
-    }
-
-    /// Returns those partitions, if the drain should have moved them all.
+    /// Returns the partitions that the drained brokers still lead, if all should have moved.
     fn undrained(&self) -> &[StillLeading] {
         if self.is_handover {
             return &[];
