@@ -15,8 +15,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_client::leadership::{
-    self, Check, CheckOptions, Election, ExecuteOptions, Executor, JournalFile, PlanFile,
-    Readiness, ReadinessCheck, Recovery, RecoveryOutcome, Roll, RollFile, RollOptions, WaveOptions,
+    self, Check, CheckOptions, DrainFile, DrainFiles, DrainRequest, Election, ExecuteOptions,
+    Executor, JournalFile, PlanFile, PlanOptions, PlanRequest, PlanRun, PlanStore, Readiness,
+    ReadinessCheck, Recovery, RecoveryOutcome, Roll, RollFile, RollOptions, WaveOptions,
     WholeCluster, plan,
 };
 use klamm_client::{
@@ -244,6 +245,37 @@ async fn toolkit_elects_checks_and_drains() -> Outcome {
     executor.run(ExecuteOptions::default(), |_| {}).await?;
     assert!(executor.finish().is_complete(|_topic, _partition| true));
     assert_eq!(led_partitions(&admin).await?, 0);
+    Ok(cluster.stop().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plan_run_drains_and_restores_with_a_default_file() -> Outcome {
+    let (cluster, admin) = start().await?;
+    let directory = cluster.dir().join("state");
+
+    // A program can run each request in a task of its own.
+    let run = |request| {
+        let admin = admin.clone();
+        let mut store = PlanStore::new(DrainFiles::new(directory.clone()));
+        tokio::spawn(async move {
+            let options = PlanOptions::default();
+            let mut run = PlanRun::prepare(&admin, request, &mut store, options, |_| {}).await?;
+            run.execute(|_| {}).await
+        })
+    };
+
+    let drain = PlanRequest::Drain(DrainRequest::new([BROKER]));
+    run(drain).await??.into_result()?;
+    assert_eq!(led_partitions(&admin).await?, 0);
+    assert_eq!(fs::read_dir(&directory)?.count(), 1);
+
+    let restore = PlanRequest::Restore(DrainFile::Default([BROKER].into()));
+    run(restore.clone()).await??.into_result()?;
+    assert_eq!(led_partitions(&admin).await?, 1);
+    assert_eq!(fs::read_dir(&directory)?.count(), 0);
+
+    let repetition = run(restore).await??;
+    assert!(repetition.is_success() && repetition.was_restored);
     Ok(cluster.stop().await?)
 }
 
