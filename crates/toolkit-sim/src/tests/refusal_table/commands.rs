@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use klamm_client::leadership::plan::policy::Overrides;
-use klamm_client::leadership::plan::{Cluster, Plan, ReassignmentJournal, RollPlan};
+use klamm_client::leadership::plan::{Cluster, Plan, ReassignmentJournal, RollPlan, plan_balance};
 use klamm_client::leadership::{
-    BalanceRequest, Check, CheckOptions, DrainFile, DrainFiles, DrainRequest, Election,
+    BalanceRequest, Check, CheckOptions, DrainFile, DrainFiles, DrainRequest, Election, PlanFile,
     PlanOptions, PlanRequest, PlanRun, PlanStore, ReassignOptions, Reassigner,
     ReassignmentJournalFile, Roll, RollFile, RollOptions, RollPart, Selection, TopicFilter,
-    TransferRequest, WaveOptions, WholeCluster,
+    TransferRequest, WaveOptions, WholeCluster, read_view,
 };
 use klamm_client::{Admin, BrokerId, ClientError, ElectionType, TopicPartition};
 use tokio::time::sleep;
@@ -197,13 +197,14 @@ impl<'a> Site<'a> {
         match command {
             // These brokers are preferred but do not lead, so the drain changes no leader.
             Command::Restore => self.run_plan(self.drain(&[SUCCESSOR, BYSTANDER])).await,
+            // A dry run would find the evidence, so this stands for one that has preceded it.
             Command::Apply => {
-                let mut options = PlanOptions::default();
-                options.dry_run = true;
+                let view = read_view(&self.admin, Default::default()).await?;
+                let mut cluster = view.for_moves().cluster;
+                cluster.topics.retain(|name, _| SELECTED.contains(&&**name));
 
-                let mut store = PlanStore::default();
-                PlanRun::prepare(&self.admin, self.balance(), &mut store, options, |_| {}).await?;
-                Ok(())
+                let plan = plan_balance(&cluster, None, &Default::default())?.plan;
+                Ok(PlanFile::open(self.file())?.save(&plan)?)
             }
             _ => Ok(()),
         }

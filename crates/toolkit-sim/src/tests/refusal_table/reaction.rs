@@ -143,10 +143,12 @@ impl Reaction {
     /// Returns the reaction with the flags that accept `evidence`, if that is certain.
     pub(super) fn with_override(evidence: Evidence, command: Command) -> Option<Self> {
         use Command::{Balance, Reassign, Roll, RollWithoutDrain};
-        use Evidence::{Compaction, DeniedRead, FailingRead, StalledLink};
+        use Evidence::{Compaction, DeniedRead, FailingRead, Gap, StalledLink};
 
         let verdict = match (evidence, command) {
             (_, Balance) if evidence.shows_in_view() => Verdict::Avoided,
+            // A balance has a choice, so it avoids even a forced broker's incomplete replicas.
+            (Gap, Balance) => return Some(Self::by_default(evidence, command)),
             (StalledLink, _) if command.only_approves_stop() => Verdict::Accepted,
             // No override makes a success of a partition that cannot commit.
             (StalledLink, _) => Verdict::Unconfirmed,
