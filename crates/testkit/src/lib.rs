@@ -7,6 +7,7 @@
 //! - [`MetadataFollower`]: fetches the metadata log as a broker does.
 //! - [`SegmentedLog`]: models Apache Kafka's lookups by timestamp.
 //! - [`UnusedPort`]: refuses connections.
+//! - [`free_ports`]: reserves ports for servers in other processes.
 //!
 //! A method that does not return a `Result` panics on failure.
 
@@ -15,6 +16,7 @@ mod client;
 mod follower;
 mod poll;
 mod port;
+mod reserved_ports;
 mod segments;
 
 pub use broker::{Incarnation, ScriptedBroker, closing_port};
@@ -22,4 +24,5 @@ pub use client::{Client, Error, call, describe_quorum_request};
 pub use follower::MetadataFollower;
 pub use poll::{Observation, Poll, TIMEOUT, TimedOut, eventually, eventually_blocking};
 pub use port::UnusedPort;
+pub use reserved_ports::free_ports;
 pub use segments::{LogRecord, Segment, SegmentedLog};

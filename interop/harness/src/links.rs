@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
+use crate::free_ports;
 use crate::kinds::Role;
-use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::Address;
 

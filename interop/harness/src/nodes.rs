@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::free_ports;
 use crate::kinds::{Program, Role};
 use crate::links::Links;
 use crate::node::Node;
-use crate::ports::free_ports;
 use crate::proxy::Proxy;
 use crate::spec::{Address, Spec};
 use crate::volume::Volume;

@@ -6,13 +6,12 @@ mod lost_plan;
 mod settings;
 mod unreachable;
 
-use std::net::TcpListener;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicU16, Ordering};
 
 use klamm_client::TopicSelection;
 use klamm_client::leadership::observe;
 use klamm_security::server::LoopbackCertificates;
+use klamm_testkit::free_ports;
 use tokio::process::Command;
 
 use super::*;
@@ -62,16 +61,6 @@ struct Campaign {
     label: String,
     /// Further settings of every node.
     properties: &'static str,
-}
-
-/// Returns a port below the ephemeral range, which no connection takes while its node restarts.
-fn free_port() -> u16 {
-    static TAKEN: AtomicU16 = AtomicU16::new(0);
-    let first = 10_000 + (std::process::id() % 20) as u16 * 1_000;
-    let mut ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
-    ports
-        .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        .unwrap()
 }
 
 impl Campaign {
@@ -161,7 +150,7 @@ impl Campaign {
             fs::write(dir.path().join(name), store).unwrap();
         }
         let node = || Node {
-            ports: std::array::from_fn(|_| free_port()),
+            ports: std::array::from_fn(|_| free_ports(1)[0]),
             process: None,
             change: Change::None,
             crash_at: None,
