@@ -3,7 +3,6 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "starts 30 brokers; .ci/full runs it"]
 async fn preview_names_parallel_only_if_it_halves_the_steps() {
     let racks = ["a", "b", "c"].repeat(10);
     let builder = EmbeddedCluster::builder().brokers(30).racks(racks);
