@@ -5,7 +5,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>klamm</groupId>
   <artifactId>klamm-junit</artifactId>
-  <version>0.15.0</version>
+  <version>0.16.0</version>
   <description>A replicated Kafka cluster for JUnit tests, with fault injection</description>
 
   <properties>

@@ -11,7 +11,7 @@
   <properties>
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <klamm.version>0.15.0</klamm.version>
+    <klamm.version>0.16.0</klamm.version>
     <klamm.platform>linux-x86_64</klamm.platform>
     <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
