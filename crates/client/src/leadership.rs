@@ -19,6 +19,7 @@
 
 mod admission;
 mod check;
+mod clock;
 mod event;
 mod file;
 mod gaps;

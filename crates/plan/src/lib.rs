@@ -77,7 +77,9 @@ pub use roll::{Listener, ListenerBaseline, ListenerFault, Listeners};
 pub use view::cluster::has_internal_prefix;
 pub use view::cluster::{Cluster, Partition, Topic};
 pub use view::eligibility::Leadership;
-pub use view::gap::{FirstCovered, Gap, LogLimits, RecordSearch, TimedOffset};
+pub use view::gap::{
+    FirstCovered, Gap, LogLimits, LookupLimit, RecordSearch, TimedOffset, UntimedReplica,
+};
 pub use view::merge::{Difference, Snapshots};
 pub use view::replication::StalledLink;
 pub use view::replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};

@@ -126,10 +126,12 @@ impl SegmentedLog {
         records.find(|record| record.timestamp_ms >= timestamp_ms && record.offset >= self.start)
     }
 
-    /// Returns the first record with the largest timestamp, even if it is below the log start.
+    /// Returns the first record with the largest timestamp, even if it is below the log start. If no
+    /// record has a timestamp, this is the first one of the first segment.
     pub fn newest(&self) -> Option<LogRecord> {
         let timed = self.stored().filter(|record| record.timestamp_ms >= 0);
-        timed.min_by_key(|record| -record.timestamp_ms)
+        let newest = timed.min_by_key(|record| -record.timestamp_ms);
+        newest.or_else(|| self.segments.first()?.records.first().copied())
     }
 
     fn stored(&self) -> impl Iterator<Item = LogRecord> {

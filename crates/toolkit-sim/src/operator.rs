@@ -352,6 +352,12 @@ impl Operator {
             .check(|checker, cluster| checker.check_idle_notes(cluster, items));
     }
 
+    fn trace_note(&self, admission: &Admission) {
+        if let Some(note) = admission.note() {
+            self.trace(format_args!("note: {note}"));
+        }
+    }
+
     fn note_admissions(&self, admissions: &[Admission]) {
         for admission in admissions {
             self.trace(admission);
@@ -362,6 +368,7 @@ impl Operator {
                     gap.name()
                 ));
             }
+            self.trace_note(admission);
             self.world.checker().note_admission(admission);
             self.world
                 .check(|checker, cluster| checker.note_refusal(cluster, admission));

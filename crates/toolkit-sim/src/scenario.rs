@@ -155,6 +155,13 @@ pub(crate) struct ClusterSpec {
     /// Whether the topics have the cleanup policy `compact,delete`. Compaction has emptied the
     /// segment of their expired records.
     pub(crate) has_compacted_topics: bool,
+    /// Whether the topics are tiered, and upload no further segment. Only then can a follower's
+    /// retention advance its log start.
+    pub(crate) has_tiered_topics: bool,
+    /// Whether the records have timestamps. This does not apply to [`Self::has_append_times`].
+    pub(crate) has_timestamps: bool,
+    /// How far the clock of the operator's host is ahead of those of the nodes.
+    pub(crate) host_clock_error_ms: i64,
     /// Whether the first record of each log has a retained timestamp, but has been deleted.
     pub(crate) has_deleted_records: bool,
     /// Whether each record's timestamp is the time of its append. No record is then old enough to
@@ -483,6 +490,9 @@ impl Default for ClusterSpec {
             defect_at: None,
             corrected: None,
             has_compacted_topics: false,
+            has_tiered_topics: false,
+            has_timestamps: true,
+            host_clock_error_ms: 0,
             has_deleted_records: false,
             has_append_times: false,
         }

@@ -1,4 +1,5 @@
 mod admissions;
+mod clocks;
 mod dir_moves;
 mod drains;
 mod hooks;

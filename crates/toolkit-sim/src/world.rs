@@ -12,8 +12,8 @@ use crate::cluster::{Cluster, TICK};
 use crate::steps::{StepKind, Steps};
 
 thread_local! {
-    /// The start of the run on this thread.
-    static ORIGIN: Cell<Option<Instant>> = const { Cell::new(None) };
+    /// The start of the run on this thread, and the time that the operator's host had then.
+    static ORIGIN: Cell<Option<(Instant, SystemTime)>> = const { Cell::new(None) };
 }
 
 /// The cluster, and what is recorded about the commands of one operator.
@@ -46,7 +46,7 @@ impl World {
 
     /// Advances the cluster with tokio's clock, until a check fails.
     pub(crate) async fn run(&self) {
-        ORIGIN.set(Some(Instant::now()));
+        self.start_host_clock();
         while self.checker().violation.is_none() {
             sleep(TICK).await;
             self.survives_save();
@@ -60,11 +60,18 @@ impl World {
     /// Like [`Self::run`], but no violation ends the run.
     #[cfg(test)]
     pub(crate) async fn run_unchecked(&self) -> ! {
-        ORIGIN.set(Some(Instant::now()));
+        self.start_host_clock();
         loop {
             sleep(TICK).await;
             self.cluster().tick();
         }
+    }
+
+    fn start_host_clock(&self) {
+        let cluster = self.cluster();
+        let time_ms = Cluster::unix_ms(cluster.now) + cluster.spec.host_clock_error_ms;
+        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(time_ms.unsigned_abs());
+        ORIGIN.set(Some((Instant::now(), time)));
     }
 
     pub(crate) fn cluster(&self) -> MutexGuard<'_, Cluster> {
@@ -103,10 +110,10 @@ impl World {
     }
 }
 
-/// The toolkit's wall clock.
+/// The clock of the operator's host.
 pub(crate) fn wall_clock() -> SystemTime {
-    let origin = ORIGIN.get().expect("a run has started on this thread");
-    SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000) + origin.elapsed()
+    let (origin, time) = ORIGIN.get().expect("a run has started on this thread");
+    time + origin.elapsed()
 }
 
 /// A run has one thread, so a lock that is held would never be released.

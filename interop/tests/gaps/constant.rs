@@ -9,11 +9,11 @@ use crate::operator::{GAP, Operator};
 use crate::topic::{Topic, age_of_day, batch, daily, now_ms, write_all};
 use crate::{Fixture, HOUR_MS, LONG_RETENTION_MS, RETENTION_MS};
 
-const COMPACTION_LAG: &str = "log.cleaner.min.compaction.lag.ms";
-const EAGER_CLEANING: (&str, &str) = ("min.cleanable.dirty.ratio", "0.01");
+pub(crate) const COMPACTION_LAG: &str = "log.cleaner.min.compaction.lag.ms";
+pub(crate) const EAGER_CLEANING: (&str, &str) = ("min.cleanable.dirty.ratio", "0.01");
 /// The smallest `segment.bytes` that Kafka allows.
-const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "1048576");
-const SIZE_LIMIT: u64 = 2 << 20;
+pub(crate) const SMALL_SEGMENTS: (&str, &str) = ("segment.bytes", "1048576");
+pub(crate) const SIZE_LIMIT: u64 = 2 << 20;
 
 pub(crate) fn histories(fixture: &mut Fixture) {
     let cluster = &fixture.cluster;

@@ -10,7 +10,7 @@ use crate::operator::{
     ELECT, Operator, restart_with_retention, wait_for_full_isrs, wait_for_preferred_leaders,
 };
 use crate::topic::{Topic, age_of_day, batch, daily, now_ms};
-use crate::{BROKERS, Fixture};
+use crate::{BROKERS, Fixture, HOUR_MS};
 
 const REPLICAS: [&[i32]; 2] = [&[2, 1, 3], &[2, 3, 1]];
 const CHECK: &str = "klamm check --stop 1 --strict";
@@ -103,6 +103,34 @@ pub(crate) fn bulk_load(fixture: &mut Fixture) {
 
     // The election has put broker 2 last, so a failover no longer elects it.
     Operator::new(cluster).run(CHECK, 0);
+}
+
+/// While a tiered topic uploads nothing, a follower's own retention advances its log start.
+pub(crate) fn tiered(fixture: &mut Fixture) {
+    let cluster = &fixture.cluster;
+    let configs = [
+        ("remote.storage.enable", "true"),
+        ("remote.log.copy.disable", "true"),
+    ];
+    let topic = Topic::create(cluster, "read-only", &[&[1, 2, 3]], &configs);
+    topic.write(&[daily(28, 9), vec![0]].concat());
+
+    Entity::Broker(2).set(cluster, "log.retention.ms", HOUR_MS);
+    let partition = &topic.partitions()[0];
+    cluster.wait("the deletion", || topic.start(2, partition) == 20);
+    Entity::Broker(2).delete(cluster, "log.retention.ms");
+    topic.prefer_latest_follower();
+
+    // A lookup fails until the leader has loaded the metadata of the remote segments.
+    cluster.wait("a lookup on the leader", || {
+        topic.look_up(1, partition, 0).is_some()
+    });
+
+    for line in [CHECK, ELECT] {
+        let output = Operator::new(cluster).run(line, 1);
+        assert!(output.contains(REFUSAL), "{output}");
+        assert_eq!(topic.count(), 21);
+    }
 }
 
 /// Runs the printed alternative, after which the refused command must pass.

@@ -9,6 +9,7 @@
 mod configs;
 mod constant;
 mod corrected;
+mod excused;
 mod live;
 mod model;
 mod operator;
@@ -82,8 +83,11 @@ fn main() -> ExitCode {
         Test("lookups_match_the_model", model::lookups),
         Test("live_retention_leaves_no_gap", live::retention),
         Test("healthy_histories_leave_no_gap", constant::histories),
+        Test("compacted_full_log_leaves_no_gap", excused::full_log),
+        Test("log_without_timestamps_is_noted", excused::untimed_log),
         Test("raised_limits_leave_gaps", raised::limits),
         Test("lost_bulk_load_is_refused", corrected::bulk_load),
+        Test("lost_tiered_records_are_refused", corrected::tiered),
         Test("corrected_broker_is_refused", corrected::broker),
         // From here on, the brokers' files have another retention.
         Test("roll_raises_the_retention", raised::roll),

@@ -81,8 +81,8 @@ pub(crate) struct CheckArgs {
     /// List instead the replicas that lack records, on these brokers or on all.
     ///
     /// Such a replica has deleted records that its retention covers, and its election would delete
-    /// them on all replicas. Fails if there are any, or if a replica cannot be compared. See
-    /// docs/guides/refused-broker.md.
+    /// them on all replicas. Fails if there are any, or if a replica cannot be compared. A
+    /// replica without timestamps is only listed. See docs/guides/refused-broker.md.
     #[arg(long, value_name = "BROKER", num_args = 0.., value_delimiter = ',', value_parser = node_id)]
     #[arg(conflicts_with_all = ["stop", "ready", "no_topic_configs", "wait", "settle"])]
     gaps: Option<Vec<BrokerId>>,
@@ -175,9 +175,7 @@ pub(crate) fn run(args: &CheckArgs, out: &Output) -> Result<Exit, Problem> {
         Format::Table => unverified::warn_briefly(&report.unverified, out),
         _ => unverified::warn(&report.unverified, out),
     }
-    for note in &report.notes {
-        out.note(&format!("not verified: {note}"));
-    }
+    unverified::note(&report.notes, out);
     let text = match args.output {
         Format::Table => report.table(out.look()),
         Format::Json => json_line(&report),

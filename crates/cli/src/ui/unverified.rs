@@ -49,6 +49,13 @@ pub(crate) fn warn(unverified: &[Unverified], out: &Output) {
     }
 }
 
+/// Prints a "not verified" note for each item. `--strict` accepts these.
+pub(crate) fn note(unverified: &[Unverified], out: &Output) {
+    for item in unverified {
+        out.note(&format!("not verified: {item}"));
+    }
+}
+
 /// Like [`warn`], but only for the first few items, because one firewall hides every broker.
 pub(crate) fn warn_briefly(unverified: &[Unverified], out: &Output) {
     const MAX_ITEMS: usize = 6;

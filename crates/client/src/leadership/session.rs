@@ -1,9 +1,11 @@
 //! The toolkit's state for one [`Admin`] and its clones: which brokers work, which changes are
-//! pending, and what lookups have found. It steers the client's calls as their [`CallPolicy`].
+//! pending, what lookups have found, and the cluster's time. It steers the client's calls as their
+//! [`CallPolicy`].
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::clock::ClusterClock;
 use super::pending::PendingChanges;
 use super::read::retention::Lookups;
 use crate::raw::{AttemptTracker, CallPolicy, Client, Listing};
@@ -17,6 +19,8 @@ pub(super) struct Session {
     pub(super) pending_changes: PendingChanges,
     /// Shared likewise.
     pub(super) lookups: Lookups,
+    /// Shared likewise.
+    pub(super) clock: ClusterClock,
     /// The brokers that forward a request only if no other working one can.
     suspect_forwarders: BTreeSet<BrokerId>,
     extends_timeouts: bool,

@@ -30,7 +30,8 @@ pub(super) fn wall_clock() -> SystemTime {
     (CURRENT.get().clock)()
 }
 
-/// Returns the wall clock in Unix milliseconds.
+/// Returns the host's time in Unix milliseconds. The age of a record needs the
+/// [cluster's time](super::clock::ClusterClock) instead.
 pub(super) fn wall_clock_ms() -> i64 {
     let now = wall_clock().duration_since(SystemTime::UNIX_EPOCH);
     i64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(i64::MAX)

@@ -62,6 +62,9 @@ use crate::support::{Cluster, SECOND, broker, ids, modern, modern_but};
 /// The high watermark of the metadata log.
 const COMMITTED: i64 = 500;
 
+/// The controller's time at the start of a test. It is decades behind that of the host.
+const START_MS: i64 = 1_000_000_000_000;
+
 fn healthy(offers: &[(ApiKey, VersionRange)], partitions: usize) -> Cluster {
     let cluster = Cluster::offering(3, offers);
     cluster.add_topic("t", vec![1; partitions]);
@@ -89,7 +92,7 @@ fn set_quorum_with_endpoints(cluster: &Cluster, stopped: &'static [i32], nodes: 
     let start = Instant::now();
     let state = move |replica_id| {
         let is_running = !stopped.contains(&replica_id);
-        let time = 1_000 + i64::from(is_running) * (1 + start.elapsed().as_millis() as i64);
+        let time = START_MS + i64::from(is_running) * (1 + start.elapsed().as_millis() as i64);
         ReplicaState {
             replica_id,
             log_end_offset: COMMITTED,
@@ -161,10 +164,18 @@ fn set_end_offsets(cluster: &Cluster, id: usize, mut end: impl FnMut(i32) -> i64
 
 /// The broker has partition 0 of each of these topics.
 fn set_logs(cluster: &Cluster, id: usize, topics: &'static [&'static str]) {
+    set_log_sizes(cluster, id, topics, 0);
+}
+
+fn set_log_sizes(cluster: &Cluster, id: usize, topics: &'static [&'static str], bytes: i64) {
     cluster.broker(id).on(move |_, _: DescribeLogDirsRequest| {
+        let partition = DescribeLogDirsPartition {
+            partition_size: bytes,
+            ..Default::default()
+        };
         let topics = topics.iter().map(|&name| DescribeLogDirsTopic {
             name: name.into(),
-            partitions: vec![DescribeLogDirsPartition::default()],
+            partitions: vec![partition.clone()],
             ..Default::default()
         });
         let dir = DescribeLogDirsResult {

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-pub use self::search::{FirstCovered, RecordSearch};
+pub use self::search::{FirstCovered, LookupLimit, RecordSearch};
 use crate::PartitionId;
 
-/// Twice the default interval of Kafka's retention checks. This also absorbs clock skew.
+/// Twice the default interval of Kafka's retention checks. This also absorbs the differences between
+/// the clocks of the controller and the brokers.
 const GRACE_MS: i64 = 10 * 60 * 1_000;
 
 /// Records that a leader has, and that a follower lacks although its retention covers them. Such a
@@ -38,6 +39,18 @@ pub struct Gap {
     pub is_deletable: bool,
 }
 
+/// A follower that starts later than its leader, whose records have no timestamps. Kafka expires such
+/// records by the times of their files, which no request shows. The follower may therefore be healthy,
+/// or have a [`Gap`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct UntimedReplica {
+    /// The follower.
+    pub broker: BrokerId,
+    /// The partition.
+    pub partition: PartitionId,
+}
+
 /// The result of a lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimedOffset {
@@ -52,30 +65,38 @@ pub struct TimedOffset {
 pub struct LogLimits {
     compacts: bool,
     deletes: bool,
-    is_tiered: bool,
+    tiering: Tiering,
     retention_ms: Option<i64>,
     retention_bytes: Option<i64>,
-    segment_bytes: Option<i64>,
+}
+
+/// How a topic uses remote storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Tiering {
+    Off,
+    /// The leader uploads the segments, and only the leader advances the log start.
+    Copying,
+    /// No further segment is uploaded. Each replica advances its log start, as without tiering.
+    ReadOnly,
 }
 
 impl LogLimits {
     /// The topic configs that [`Self::of_topic`] reads.
     pub const KEYS: [&str; 5] = [
         "cleanup.policy",
+        "remote.log.copy.disable",
         "remote.storage.enable",
         "retention.bytes",
         "retention.ms",
-        "segment.bytes",
     ];
 
     /// The limits of a topic that keeps every record.
     pub const UNLIMITED: Self = Self {
         compacts: false,
         deletes: false,
-        is_tiered: false,
+        tiering: Tiering::Off,
         retention_ms: None,
         retention_bytes: None,
-        segment_bytes: None,
     };
 
     /// Reads the limits from the effective `value` of each topic config.
@@ -83,15 +104,23 @@ impl LogLimits {
         let policy = value("cleanup.policy").unwrap_or_default();
         let deletes = policy.contains("delete");
 
+        let is_set = |key| value(key) == Some("true");
+        let tiering = if !is_set("remote.storage.enable") {
+            Tiering::Off
+        } else if is_set("remote.log.copy.disable") {
+            Tiering::ReadOnly
+        } else {
+            Tiering::Copying
+        };
+
         // A negative limit is unlimited.
         let limit = |key| value(key)?.parse().ok().filter(|&limit: &i64| limit >= 0);
         Self {
             compacts: policy.contains("compact"),
             deletes,
-            is_tiered: value("remote.storage.enable") == Some("true"),
+            tiering,
             retention_ms: limit("retention.ms").filter(|_| deletes),
             retention_bytes: limit("retention.bytes").filter(|_| deletes),
-            segment_bytes: limit("segment.bytes"),
         }
     }
 
@@ -100,20 +129,22 @@ impl LogLimits {
         self.compacts
     }
 
-    /// Whether a later log start can be a gap.
-    pub fn is_comparable(&self) -> bool {
-        // The remote log keeps the records, and a lookup by timestamp would download a segment.
-        !self.is_tiered
-    }
+    /// Whether a healthy replica may have deleted by size, although it is not [full](Self::is_full).
+    /// What looks like a gap is then one only if the broker has a gap in another topic. `bytes` is
+    /// the size of the larger of the two replicas.
+    pub fn may_have_been_full(&self, bytes: i64) -> bool {
+        let Some(limit) = self.retention_bytes else {
+            return false;
+        };
 
-    /// Whether a healthy replica may have deleted by size, and then compacted its log to below that
-    /// limit. What looks like a gap is then one only if the broker has a gap in another topic.
-    ///
-    /// `bytes` is the size of the larger of the two replicas. With one more segment, it must reach a
-    /// quarter of the limit.
-    pub fn may_have_shrunk(&self, bytes: i64) -> bool {
-        let peak = bytes.saturating_add(self.segment_bytes.unwrap_or(i64::MAX));
-        self.compacts && self.retention_bytes.is_some_and(|limit| peak >= limit / 4)
+        // The limit includes the remote segments, whose size no request shows. A former leader may
+        // have deleted some of them just before its successor was elected.
+        if self.tiering == Tiering::Copying {
+            return true;
+        }
+
+        // Compaction can shrink a log after the deletion.
+        self.compacts && bytes >= limit / 4
     }
 
     /// Whether the cleanup policy allows DeleteRecords.
@@ -189,6 +220,13 @@ impl Gap {
             ends_in: None,
             is_deletable: false,
         })
+    }
+}
+
+impl UntimedReplica {
+    /// Returns the replica of `partition` on `broker`.
+    pub fn new(broker: BrokerId, partition: PartitionId) -> Self {
+        Self { broker, partition }
     }
 }
 

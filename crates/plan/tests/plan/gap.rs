@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use klamm_plan::policy::Evidence;
 use klamm_plan::{
-    BalanceOptions, BrokerId, Cluster, Gap, LogLimits, Plan, RecordSearch, TimedOffset,
+    BalanceOptions, BrokerId, Cluster, Gap, LogLimits, LookupLimit, Plan, RecordSearch, TimedOffset,
 };
 
 use crate::{cluster, ids};
@@ -109,9 +109,35 @@ fn size_limit_explains_only_a_full_log() {
 }
 
 #[test]
-fn only_tiered_topics_are_not_compared() {
-    assert!(limits("cleanup.policy=compact,delete retention.bytes=500").is_comparable());
-    assert!(!limits("remote.storage.enable=true").is_comparable());
+fn local_size_shows_nothing_while_a_tiered_topic_uploads() {
+    for (own, may_have_been_full) in [
+        ("retention.bytes=500", true),
+        ("retention.bytes=500 remote.log.copy.disable=true", false),
+        ("retention.bytes=-1", false),
+    ] {
+        let limits = limits(&format!("remote.storage.enable=true {own}"));
+        assert_eq!(limits.may_have_been_full(0), may_have_been_full, "{own}");
+    }
+}
+
+/// The lookup of the newest record searches only the local segments.
+#[test]
+fn tiered_log_without_local_records_is_judged_by_its_oldest_one() {
+    let expired = TimedOffset {
+        offset: 0,
+        timestamp_ms: NOW - 31 * DAY,
+    };
+    for (oldest, limit) in [
+        (Some(expired), None),
+        (None, Some(LookupLimit::NoTimestamps)),
+    ] {
+        let mut search = RecordSearch::new(limits("remote.storage.enable=true"), 0, NOW);
+        while let Some(timestamp) = search.next_lookup() {
+            search.record(oldest.filter(|_| timestamp == 0));
+        }
+        assert_eq!(search.result().record, None);
+        assert_eq!(search.result().limit, limit);
+    }
 }
 
 #[test]
@@ -122,15 +148,15 @@ fn only_a_compacted_log_shrinks_below_its_size_limit() {
         ("cleanup.policy=compact retention.bytes=500", false),
         ("cleanup.policy=compact,delete retention.bytes=500", true),
     ] {
-        assert_eq!(limits(own).may_have_shrunk(400), may_shrink, "{own}");
+        assert_eq!(limits(own).may_have_been_full(400), may_shrink, "{own}");
     }
 }
 
 #[test]
 fn size_limit_excuses_only_a_log_that_is_near_it() {
-    let limits = limits("cleanup.policy=compact,delete retention.bytes=4000 segment.bytes=100");
-    assert!(!limits.may_have_shrunk(899));
-    assert!(limits.may_have_shrunk(900));
+    let limits = limits("cleanup.policy=compact,delete retention.bytes=4000 segment.bytes=1000");
+    assert!(!limits.may_have_been_full(999));
+    assert!(limits.may_have_been_full(1000));
 }
 
 #[test]

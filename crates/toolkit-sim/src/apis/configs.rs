@@ -112,9 +112,12 @@ fn topic_configs(context: &Context<'_>, name: &str) -> Configs {
     } else {
         context.node().cleanup_policy()
     };
+    let is_tiered = context.cluster.spec.has_tiered_topics.to_string();
     Ok(vec![
         (MIN_ISR, context.node().default_min_isr().to_string()),
         ("cleanup.policy", policy.to_owned()),
+        ("remote.log.copy.disable", is_tiered.clone()),
+        ("remote.storage.enable", is_tiered),
         ("retention.ms", context.node().retention_ms().to_string()),
     ])
 }

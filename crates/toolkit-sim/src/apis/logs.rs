@@ -12,7 +12,7 @@ use klamm_protocol::messages::list_offsets::{
 use klamm_protocol::{ErrorCode, LeaderEpoch, PartitionIndex};
 
 use super::{Context, Handler};
-use crate::cluster::{Partition, Replica};
+use crate::cluster::{Cluster, Partition, Replica};
 use crate::fault::{Boundary, Fault, Read};
 
 const DEBUGGING_REPLICA: i32 = -2;
@@ -77,7 +77,7 @@ fn find_offset(
             let partition = find_partition(context, topic, requested.partition_index)?;
             let newest = replica.log.end().checked_sub(1).map(|offset| {
                 let time = partition.append_times[offset];
-                (offset as i64, context.cluster.unix_ms(time), epoch)
+                (offset as i64, Cluster::unix_ms(time), epoch)
             });
             return Ok(newest.unwrap_or(NO_RESULT));
         }

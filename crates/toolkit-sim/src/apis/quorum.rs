@@ -48,7 +48,7 @@ fn replica(cluster: &Cluster, node: &Node) -> ReplicaState {
         true => Some((cluster.now, cluster.controller.metadata.offset)),
         false => cluster.quorum.fetches.get(&node.id).copied(),
     };
-    let (time, offset) = fetch.map_or((-1, -1), |(at, offset)| (at.as_millis() as i64, offset));
+    let (time, offset) = fetch.map_or((-1, -1), |(at, offset)| (Cluster::unix_ms(at), offset));
     ReplicaState {
         replica_id: node.id.0,
         log_end_offset: offset,

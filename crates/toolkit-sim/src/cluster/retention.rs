@@ -1,6 +1,6 @@
 //! Retention by time. The first records of every log have old timestamps, each a day after the last.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 use klamm_testkit::{LogRecord, Segment, SegmentedLog};
@@ -8,8 +8,9 @@ use klamm_testkit::{LogRecord, Segment, SegmentedLog};
 use super::{Cluster, Node, Partition, Replica};
 use crate::fault::BadChange;
 use crate::scenario::{Restart, START};
-use crate::world::wall_clock;
 
+/// The time on the nodes' clocks at which a run begins.
+const ORIGIN_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 /// The number of old records, and the age of the first one in days.
@@ -68,7 +69,7 @@ impl Cluster {
 
         let first_retained = OLD_RECORDS - RETENTION_DAYS;
         // This is within the retention, and so ends a lookup of that before the retained records.
-        let late_ms = Self::timestamp_at(first_retained) - HOUR_MS / 2;
+        let late_ms = self.timestamp_at(first_retained) - HOUR_MS / 2;
 
         let mut log = SegmentedLog::default();
         for offset in 0..replica.log.end().min(OLD_RECORDS + 1) {
@@ -78,7 +79,7 @@ impl Cluster {
                 timestamp_ms: if is_late {
                     late_ms
                 } else {
-                    Self::timestamp_at(offset)
+                    self.timestamp_at(offset)
                 },
                 key: offset as i64,
             };
@@ -99,6 +100,16 @@ impl Cluster {
             expired.records.clear();
         }
 
+        if !self.spec.has_timestamps {
+            for record in log
+                .segments
+                .iter_mut()
+                .flat_map(|segment| &mut segment.records)
+            {
+                record.timestamp_ms = -1;
+            }
+        }
+
         log.start = replica.log_start as i64;
         if self.now > CHECK_INTERVAL {
             log.delete_segments();
@@ -106,25 +117,23 @@ impl Cluster {
         log
     }
 
-    /// Returns the wall clock at a `time` of the run.
-    pub(crate) fn unix_ms(&self, time: Duration) -> i64 {
-        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-        (now - self.now + time).as_millis() as i64
+    /// Returns what the clocks of the nodes and the producers show at a `time` of the run.
+    pub(crate) fn unix_ms(time: Duration) -> i64 {
+        ORIGIN_MS + time.as_millis() as i64
     }
 
     /// Returns a log of one segment, whose records were appended at these `times` of the run.
     fn log_with_append_times(&self, times: &[Duration]) -> SegmentedLog {
-        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
         let records = (0..).zip(times).map(|(offset, &time)| LogRecord {
             offset,
-            timestamp_ms: (now - self.now + time).as_millis() as i64,
+            timestamp_ms: Self::unix_ms(time),
             key: offset,
         });
 
         let segment = Segment {
             base: 0,
             records: records.collect(),
-            modified_ms: now.as_millis() as i64,
+            modified_ms: Self::unix_ms(self.now),
         };
         SegmentedLog {
             start: 0,
@@ -133,10 +142,9 @@ impl Cluster {
     }
 
     /// Returns the timestamp of the record at `offset`. No record is about to expire.
-    fn timestamp_at(offset: usize) -> i64 {
-        let now = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+    fn timestamp_at(&self, offset: usize) -> i64 {
         let days = OLD_RECORDS.saturating_sub(offset) as i64;
-        now.as_millis() as i64 - (days * DAY_MS - HOUR_MS).max(0)
+        Self::unix_ms(self.now) - (days * DAY_MS - HOUR_MS).max(0)
     }
 
     pub(super) fn delete_expired_records(&mut self) {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use klamm_client::leadership::plan::{FirstCovered, LogLimits, RecordSearch, TimedOffset};
+use klamm_client::leadership::plan::{
+    FirstCovered, LogLimits, LookupLimit, RecordSearch, TimedOffset,
+};
 use klamm_testkit::{LogRecord, Segment, SegmentedLog};
 
 const NOW_MS: i64 = 1_800_000_000_000;
@@ -145,7 +147,7 @@ fn search_invents_no_gap_and_misses_only_the_documented_ones() {
                 *misses.entry(limit).or_default() += 1;
 
                 // Only compaction can make a miss silent.
-                let is_silent = has_newest && !result.is_inconclusive;
+                let is_silent = has_newest && result.limit.is_none();
                 assert!(case.limits.compacts() || !is_silent, "{context}");
             }
         }
@@ -167,7 +169,39 @@ fn log_without_hidden_segments_needs_at_most_two_lookups() {
         if case.log.segments.iter().all(is_readable) {
             let (result, lookups) = case.search(true);
             assert_eq!(result.record, case.covered().next().map(timed), "{seed}");
-            assert!(!result.is_inconclusive && lookups <= 2, "{seed}");
+            assert!(result.limit.is_none() && lookups <= 2, "{seed}");
+        }
+    }
+}
+
+#[test]
+fn search_reports_exactly_the_logs_without_timestamps() {
+    for seed in 0..500 {
+        let mut case = Case::generate(seed);
+        let has_timestamps = case
+            .log
+            .newest()
+            .is_some_and(|record| record.timestamp_ms >= 0);
+        let is_reported = case.search(true).0.limit == Some(LookupLimit::NoTimestamps);
+        assert!(!has_timestamps || !is_reported, "seed {seed}");
+
+        for record in case
+            .log
+            .segments
+            .iter_mut()
+            .flat_map(|segment| &mut segment.records)
+        {
+            record.timestamp_ms = -1;
+        }
+        for has_newest in [true, false] {
+            // A compacted log looks empty if its first segment is, and before Kafka 3.0.
+            let is_visible = has_newest && !case.log.segments[0].records.is_empty();
+            let limit = case.search(has_newest).0.limit;
+            assert_eq!(
+                limit == Some(LookupLimit::NoTimestamps),
+                is_visible || !case.limits.compacts(),
+                "seed {seed}"
+            );
         }
     }
 }

@@ -102,6 +102,53 @@ fn emptied_or_deleted_segment_hides_no_gap() {
 }
 
 #[test]
+fn tiered_replica_is_refused_only_for_a_gap() {
+    let command = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: false,
+    });
+    // Broker 3 is healthy, but starts later than the others too.
+    for (broker, has_gap) in [(2, true), (3, false)] {
+        let mut elect = Scenario::new(command, &[broker], &[3]);
+        elect.strict = true;
+        elect.cluster.has_tiered_topics = true;
+        elect.cluster.returned = Some(BrokerId(broker));
+        elect.cluster.corrected = has_gap.then_some(BrokerId(broker));
+
+        let run = next_run(&simulate(0, |_| elect));
+        assert_eq!(run.contains("lacks records of"), has_gap, "{run}");
+        assert_eq!(
+            run.contains(&format!("(leader {broker},")),
+            !has_gap,
+            "{run}"
+        );
+    }
+}
+
+#[test]
+fn later_start_without_timestamps_is_named_and_fails_no_strict_command() {
+    let elect = Command::Elect(ElectSpec {
+        runs: 1,
+        has_plan: false,
+    });
+    let mut election = Scenario::new(elect, &[3], &[3]);
+    election.cluster.returned = Some(BrokerId(3));
+
+    // Broker 3 starts later than the others, and broker 2 earlier.
+    let drain = Scenario::new(Command::DrainAndRestore, &[2], &[3]);
+    let roll = Scenario::new(Command::Roll(RollSpec::GOOD), &[2], &[3]);
+
+    for (mut scenario, partition) in [(election, "t0-2"), (drain, "t0-1"), (roll, "t0-1")] {
+        scenario.strict = true;
+        scenario.cluster.has_timestamps = false;
+
+        let trace = scenario.pass(0).trace.join("\n");
+        let note = format!("has all retained records of {partition}");
+        assert!(trace.contains(&note), "{trace}");
+    }
+}
+
+#[test]
 fn no_command_elects_an_incomplete_replica() {
     let campaign = Campaign {
         seeds: 0..0,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{GapList, ViewOptions, list_gaps, read_view};
-use klamm_plan::{Gap, View};
+use klamm_plan::{Gap, PartitionId, UntimedReplica, View};
 use serde::Serialize;
 
 use super::{CheckArgs, Format};
@@ -24,10 +24,16 @@ use crate::ui::unverified;
 const NO_GAP: &str =
     "no log start shows a gap; records that a compaction has removed are not compared";
 
+const UNTIMED: &str = "the replicas without timestamps start later than their leaders, and klamm \
+                       cannot tell whether the missing records had expired. Healthy replicas \
+                       start later too. Copy them again only if their broker has had a shorter \
+                       retention";
+
 #[derive(Serialize)]
 struct Report<'a> {
     ok: bool,
     gaps: Vec<Row<'a>>,
+    without_timestamps: Vec<UntimedRow<'a>>,
     unverified: Vec<String>,
 }
 
@@ -36,7 +42,6 @@ struct Row<'a> {
     broker: i32,
     topic: &'a str,
     partition: i32,
-    /// The directory's name alone, if the broker's log directories could not be read.
     directory: String,
     first_offset: i64,
     log_start: i64,
@@ -44,6 +49,14 @@ struct Row<'a> {
     ends_in_seconds: Option<u64>,
     #[serde(skip)]
     gap: &'a Gap,
+}
+
+#[derive(Serialize)]
+struct UntimedRow<'a> {
+    broker: i32,
+    topic: &'a str,
+    partition: i32,
+    directory: String,
 }
 
 pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Result<Exit, Problem> {
@@ -60,19 +73,26 @@ pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Resul
         result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
     })?;
 
+    let untimed = list.untimed.iter();
     let report = Report {
         ok: list.gaps.is_empty() && list.unverified.is_empty(),
         gaps: list.gaps.iter().map(|gap| Row::new(gap, &view)).collect(),
+        without_timestamps: untimed
+            .map(|replica| UntimedRow::new(replica, &view))
+            .collect(),
         unverified: list.unverified.iter().map(ToString::to_string).collect(),
     };
     let text = match args.output {
         Format::Json => json_line(&report),
-        Format::Plain => report.gaps.iter().map(Row::plain).collect(),
+        Format::Plain => report.plain(),
         Format::Table | Format::Prometheus => report.table(out.look()),
     };
     unverified::warn(&list.unverified, out);
     show(&text, out)?;
 
+    if !list.untimed.is_empty() {
+        out.note(UNTIMED);
+    }
     if !list.gaps.is_empty() {
         out.talk(
             "next step: copy these replicas again, one broker at a time, as in \
@@ -130,19 +150,43 @@ async fn read(
 }
 
 impl Report<'_> {
+    fn plain(&self) -> String {
+        let gaps = self.gaps.iter().map(Row::plain);
+        let untimed = self.without_timestamps.iter().map(UntimedRow::plain);
+        gaps.chain(untimed).collect()
+    }
+
     fn table(&self, look: Look) -> String {
-        let mut result = match self.gaps.len() {
-            0 if self.ok => return closing(NO_GAP, Style::Good, look),
-            count => format!("{} with a gap", plural(count, "replica")),
+        let mut sections = Vec::new();
+        if !self.gaps.is_empty() {
+            sections.push(self.table_of_gaps().render(look));
+        }
+        if !self.without_timestamps.is_empty() {
+            sections.push(self.table_of_untimed().render(look));
+        }
+
+        let style = if self.ok { Style::Good } else { Style::Bad };
+        sections.push(closing(&self.result(), style, look));
+        sections.join("\n")
+    }
+
+    fn result(&self) -> String {
+        let mut result = if self.ok {
+            NO_GAP.to_owned()
+        } else {
+            format!("{} with a gap", plural(self.gaps.len(), "replica"))
         };
         if !self.unverified.is_empty() {
             result += " found; others are not verified";
         }
-        let result = closing(&result, Style::Bad, look);
-        if self.gaps.is_empty() {
-            return result;
+        if let count @ 1.. = self.without_timestamps.len() {
+            let replicas = plural(count, "replica");
+            result += &format!("; klamm cannot judge {replicas} without timestamps");
         }
+        result
+    }
 
+    fn table_of_gaps(&self) -> Table {
         // The directories come last, and the table keeps all its rows, because each must be moved.
         let mut table = Table::new(&[
             ("BROKER", Align::Right),
@@ -163,23 +207,29 @@ impl Report<'_> {
                 directory.as_str().into(),
             ]);
         }
-        format!("{}\n{result}", table.render(look))
+        table
+    }
+
+    fn table_of_untimed(&self) -> Table {
+        let mut table = Table::new(&[
+            ("BROKER", Align::Right),
+            ("DIRECTORY WITHOUT TIMESTAMPS", Align::Left),
+        ]);
+        for row in &self.without_timestamps {
+            let directory = row.directory.as_str();
+            table.row(vec![row.broker.to_string().into(), directory.into()]);
+        }
+        table
     }
 }
 
 impl<'a> Row<'a> {
     fn new(gap: &'a Gap, view: &View) -> Self {
-        let mut log_dirs = view.brokers[&gap.broker].log_dirs.iter().flatten();
-        let directory = match log_dirs.find(|dir| dir.replicas.contains_key(&gap.partition)) {
-            Some(dir) => format!("{}/{}", dir.path, gap.name()),
-            None => gap.name(),
-        };
-
         Self {
             broker: gap.broker.0,
             topic: &gap.partition.0,
             partition: gap.partition.1,
-            directory,
+            directory: directory(view, gap.broker, &gap.partition),
             first_offset: gap.offsets.start,
             log_start: gap.offsets.end,
             age_seconds: (!gap.age.is_zero()).then_some(gap.age.as_secs()),
@@ -198,5 +248,37 @@ impl<'a> Row<'a> {
             self.log_start,
             word(&self.directory),
         )
+    }
+}
+
+impl<'a> UntimedRow<'a> {
+    fn new(replica: &'a UntimedReplica, view: &View) -> Self {
+        Self {
+            broker: replica.broker.0,
+            topic: &replica.partition.0,
+            partition: replica.partition.1,
+            directory: directory(view, replica.broker, &replica.partition),
+        }
+    }
+
+    /// This line has no offsets, so that a script which gives up the records of gaps deletes none.
+    fn plain(&self) -> String {
+        format!(
+            "broker={} topic={} partition={} timestamps=none directory={}\n",
+            self.broker,
+            word(self.topic),
+            self.partition,
+            word(&self.directory),
+        )
+    }
+}
+
+/// Returns a replica's directory, or only its name if the broker's log directories were not read.
+fn directory(view: &View, broker: BrokerId, partition: &PartitionId) -> String {
+    let name = format!("{}-{}", partition.0, partition.1);
+    let mut log_dirs = view.brokers[&broker].log_dirs.iter().flatten();
+    match log_dirs.find(|dir| dir.replicas.contains_key(partition)) {
+        Some(dir) => format!("{}/{name}", dir.path),
+        None => name,
     }
 }

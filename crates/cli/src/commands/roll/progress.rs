@@ -163,6 +163,11 @@ impl<'a> Progress<'a> {
                 self.out.warn(warning);
             }
         }
+        if let Some(item) = admission.note()
+            && self.warned.insert(item.to_string())
+        {
+            unverified::note(&[item], self.out);
+        }
         let names: Vec<_> = admission.gaps.iter().map(Gap::name).collect();
         if self
             .warned

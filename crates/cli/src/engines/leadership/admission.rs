@@ -7,7 +7,7 @@ use klamm_client::leadership::{
     Admission, AdmissionResult, AdmissionStep, Deferral, Event, Execution,
 };
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cluster, Gap, View};
+use klamm_plan::{Cluster, Gap, UntimedReplica, View};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -20,7 +20,7 @@ use crate::ui::output::Output;
 use crate::ui::pending::changing;
 use crate::ui::progress::Progress;
 use crate::ui::table::{named_brokers, plural};
-use crate::ui::{command, saved_drains};
+use crate::ui::{command, saved_drains, unverified};
 
 /// An element of the JSON key `admissions`.
 #[derive(Clone, Debug, Serialize)]
@@ -37,6 +37,8 @@ pub(crate) struct AdmissionRow {
     may_lose_records: bool,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     incomplete_replicas: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    without_timestamps: Vec<String>,
 }
 
 impl From<&Admission> for AdmissionRow {
@@ -57,6 +59,7 @@ impl From<&Admission> for AdmissionRow {
             warnings: admission.warnings.clone(),
             may_lose_records: admission.accepts_loss && admission.is_admitted(),
             incomplete_replicas: incomplete.into_iter().collect(),
+            without_timestamps: admission.untimed.iter().map(UntimedReplica::name).collect(),
         }
     }
 }
@@ -172,6 +175,7 @@ pub(crate) fn note_untested(admissions: &[Admission], out: &Output) {
             .warnings
             .iter()
             .for_each(|warning| out.warn(warning));
+        unverified::note(admission.note().as_slice(), out);
         if admission.result == AdmissionResult::Untested {
             out.note(&admission.to_string());
         }
@@ -185,6 +189,7 @@ pub(crate) fn warn_about_preview(admissions: &[Admission], out: &Output) {
             .warnings
             .iter()
             .for_each(|warning| out.warn(warning));
+        unverified::note(admission.note().as_slice(), out);
         warn_about_gaps(&admission.gaps, out);
         if !admission.is_admitted() {
             let Admission { broker, detail, .. } = admission;

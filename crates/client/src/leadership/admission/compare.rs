@@ -205,7 +205,7 @@ impl Comparison {
     }
 
     /// Defers `broker` if `rules` refuse one of its findings, except that a gap refuses only its
-    /// replica. The other findings become warnings.
+    /// replica. The other findings become warnings, or the [note](Admission::note).
     pub(crate) fn decide(&self, broker: BrokerId, rules: &Rules) -> Admission {
         let mut admission = Admission::compared(broker);
         let mut settings = Vec::new();
@@ -214,6 +214,10 @@ impl Comparison {
             match finding {
                 Finding::Setting { key, .. } => settings.push(*key),
                 Finding::Unverified { item, .. } => admission.unverified.push(item.clone()),
+                Finding::Untimed { replicas, .. } => {
+                    admission.untimed.clone_from(replicas);
+                    continue;
+                }
                 _ => {}
             }
 
@@ -325,6 +329,7 @@ impl Comparison {
             Finding::Setting { broker, .. }
             | Finding::Listener { broker, .. }
             | Finding::Gaps { broker, .. }
+            | Finding::Untimed { broker, .. }
             | Finding::EarlierTrial { broker }
             | Finding::Compacted { broker, .. } => *broker == id,
             Finding::Unverified { part, item, .. } => match part {

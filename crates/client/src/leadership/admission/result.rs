@@ -3,7 +3,7 @@
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Gap, Obstacle, Refusal, Unfit, Unverified, View};
+use klamm_plan::{Gap, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
 
 use super::compare::{is_deleting, is_retention};
 use super::find;
@@ -37,6 +37,8 @@ pub struct Admission {
     /// The gaps that keep the broker from leading their partitions, sorted by partition. It can
     /// still be admitted to the others.
     pub gaps: Vec<Gap>,
+    /// The compared replicas whose gaps no lookup could show, sorted by partition. They may lead.
+    pub untimed: Vec<UntimedReplica>,
     /// The replicas that a refused broker must copy again, because of a recorded compaction.
     pub compacted: Vec<TopicPartition>,
     /// Whether the broker lacks records and may lead anyway, because it is forced or replaces a
@@ -124,6 +126,7 @@ impl Admission {
             overrides: None,
             has_accepted_records: false,
             gaps: Vec::new(),
+            untimed: Vec::new(),
             compacted: Vec::new(),
             accepts_loss: false,
             deferral: None,
@@ -181,6 +184,9 @@ impl Admission {
         known.gaps.append(&mut other.gaps);
         known.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
         known.gaps.dedup_by(|a, b| a.partition == b.partition);
+        known.untimed.append(&mut other.untimed);
+        known.untimed.sort();
+        known.untimed.dedup();
         other
             .warnings
             .retain(|warning| !known.warnings.contains(warning));
@@ -250,6 +256,12 @@ impl Admission {
         if !self.warnings.contains(&warning) {
             self.warnings.push(warning);
         }
+    }
+
+    /// Names the [untimed](Self::untimed) replicas, if there are any. A note fails no command.
+    pub fn note(&self) -> Option<Unverified> {
+        let has_untimed = !self.untimed.is_empty();
+        has_untimed.then(|| UntimedReplica::describe(self.broker, &self.untimed))
     }
 
     /// Whether the broker is refused, or one of its replicas is, or it is still demoted.

@@ -8,9 +8,10 @@ use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
 use super::activity::Offsets;
+use super::find;
 use super::steady::MAX_GAP;
-use super::{Policy, find};
 use crate::ReplicaOffsetKind::{self, FirstSince, HighWatermark, LogEnd};
+use crate::leadership::clock::ClusterClock;
 use crate::leadership::observe;
 use crate::leadership::read::profile::read_setting;
 use crate::leadership::read::view::{Brokers, evidence_timeout, forwarder};
@@ -125,12 +126,8 @@ impl Replica {
 
     /// Whether a producer of `names` may only be pausing, because a record's timestamp lies within
     /// the last [`MAX_GAP`]. A failed lookup does not rule that out.
-    pub(super) async fn may_have_recent_record(
-        &self,
-        names: &[TopicPartition],
-        policy: &Policy,
-    ) -> bool {
-        let since = policy.now_ms() - MAX_GAP.as_millis() as i64;
+    pub(super) async fn may_have_recent_record(&self, names: &[TopicPartition]) -> bool {
+        let since = ClusterClock::of(&self.admin).now_ms() - MAX_GAP.as_millis() as i64;
         let Ok(found) = self.offsets(names, FirstSince(since)).await else {
             return true;
         };

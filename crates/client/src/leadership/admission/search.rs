@@ -236,13 +236,13 @@ impl Search {
 
     /// Whether a silence that is shorter than [`MAX_GAP`] follows a recent record.
     async fn may_be_pausing(&self, candidate: &Candidate) -> bool {
-        let Some(policy) = &candidate.policy else {
+        if candidate.policy.is_none() {
             return false;
-        };
+        }
 
         let names = self.names();
         let state = self.watch.activity().state(&names, MAX_GAP);
-        !matches!(state, State::Idle(_)) && self.broker.may_have_recent_record(&names, policy).await
+        !matches!(state, State::Idle(_)) && self.broker.may_have_recent_record(&names).await
     }
 
     fn names(&self) -> Vec<TopicPartition> {

@@ -46,12 +46,12 @@ pub(crate) async fn doubtful_leaders(
         }
 
         let watch = traffic.entry(id).or_default().clone();
-        let policy = policy.cloned();
+        let has_policy = policy.is_some();
         tests.spawn(async move {
             let is_spared = if leads_only_new {
                 has_committed_or_gets_nothing(&broker, &led, &incoming).await
             } else {
-                is_written_or_gets_no_writes(&broker, &watch, &led, &incoming, policy).await
+                is_written_or_gets_no_writes(&broker, &watch, &led, &incoming, has_policy).await
             };
 
             match is_spared {
@@ -85,7 +85,7 @@ async fn is_written_or_gets_no_writes(
     watch: &TrafficWatch,
     led: &[TopicPartition],
     incoming: &[TopicPartition],
-    policy: Option<Policy>,
+    has_policy: bool,
 ) -> Result<bool, ClientError> {
     if are_empty(&watch.read(broker, incoming).await?) {
         return Ok(true);
@@ -110,10 +110,7 @@ async fn is_written_or_gets_no_writes(
         return Ok(false);
     }
 
-    Ok(match policy {
-        Some(policy) => !broker.may_have_recent_record(incoming, &policy).await,
-        None => true,
-    })
+    Ok(!has_policy || !broker.may_have_recent_record(incoming).await)
 }
 
 fn are_empty(log_ends: &Offsets) -> bool {

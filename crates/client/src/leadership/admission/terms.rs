@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use super::{Admission, Incoming};
 use crate::leadership::read::retention::TopicConfigs;
-use crate::leadership::simulation::wall_clock_ms;
 use crate::leadership::{DrainFiles, topic_partition};
 use crate::{Admin, BrokerId, TopicPartition};
 
@@ -123,10 +122,6 @@ impl Policy {
     pub(crate) fn limit_to(&mut self, limit: Duration) {
         let until = Instant::now() + limit;
         self.until = Some(self.until.map_or(until, |earlier| earlier.min(until)));
-    }
-
-    pub(super) fn now_ms(&self) -> i64 {
-        wall_clock_ms()
     }
 
     pub(crate) fn topic_configs(&self, admin: &Admin, view: &View) -> TopicConfigs {

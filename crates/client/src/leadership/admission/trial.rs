@@ -18,7 +18,7 @@ use super::past::was_steady;
 use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
-use crate::leadership::simulation::wall_clock_ms;
+use crate::leadership::clock::ClusterClock;
 use crate::leadership::{Pacing, observe};
 use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
 
@@ -133,7 +133,7 @@ pub(crate) struct Trial {
     judge: Judge,
     /// How long the trial lasts without a result.
     duration: Duration,
-    /// The wall clock just before the election.
+    /// The cluster's time just before the election.
     prepared_at_ms: i64,
     /// The time of the first poll, which follows the election.
     started: Option<Instant>,
@@ -201,7 +201,7 @@ impl Trial {
             elected_order: None,
             judge: Judge::new(conditions),
             duration: limits.min_duration.max(time_for_traffic),
-            prepared_at_ms: wall_clock_ms(),
+            prepared_at_ms: ClusterClock::of(admin).now_ms(),
             started: None,
             sampled_after: Duration::ZERO,
             name,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Assessment, Cause, FindingKind, Gap, Refusals, Verdict};
+use klamm_plan::{Assessment, Cause, FindingKind, Gap, Refusals, UntimedReplica, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
 use crate::leadership::admission::{
@@ -105,6 +105,11 @@ fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &m
                 if !unread.contains(&item.broker) && !unread.contains(&None) {
                     outcome.notes.push(item.clone());
                 }
+                return false;
+            }
+            Finding::Untimed { broker, replicas } => {
+                let item = UntimedReplica::describe(*broker, replicas);
+                outcome.notes.push(item);
                 return false;
             }
             _ => return true,

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use klamm_plan::advice::is_internal_topic;
-use klamm_plan::{Cluster, Gap, LogLimits};
+use klamm_plan::{Cluster, Gap, LogLimits, LookupLimit, UntimedReplica};
 use klamm_protocol::{BrokerId, LeaderEpoch, SmallString, Uuid};
 use tokio::task::JoinSet;
 
@@ -35,7 +35,6 @@ pub(crate) type References = BTreeMap<BrokerId, Vec<TopicPartition>>;
 #[derive(Clone, Copy)]
 pub(crate) struct LogQuery {
     pub(crate) follower: BrokerId,
-    pub(crate) now_ms: i64,
     pub(crate) topic_configs: TopicConfigs,
 }
 
@@ -44,9 +43,11 @@ pub(crate) struct LogQuery {
 pub(crate) struct LogReport {
     /// Sorted by partition.
     pub(crate) gaps: Vec<Gap>,
-    /// The gaps in logs that [may have shrunk](LogLimits::may_have_shrunk) below their size limit. They
-    /// count only if the broker has another one.
+    /// The gaps in logs that [may have been full](LogLimits::may_have_been_full). They count only if
+    /// the broker has another one.
     pub(crate) doubtful_gaps: Vec<Gap>,
+    /// Sorted by partition.
+    pub(crate) untimed: Vec<UntimedReplica>,
     /// Why some partitions were not compared.
     pub(crate) failure: Option<LogError>,
     /// The partitions for which a broker has returned an error. They have no gap.
@@ -98,6 +99,7 @@ impl LogQuery {
                 .await;
             report.keep(result);
             report.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+            report.untimed.sort();
             report
         }
     }
@@ -121,8 +123,7 @@ impl LogQuery {
         let mut limits = BTreeMap::new();
         for (topic, result) in follower.topic_limits(&topics).await? {
             match result {
-                Ok((own, _)) if own.is_comparable() => limits.extend([(topic, own)]),
-                Ok(_) => {}
+                Ok((own, _)) => limits.extend([(topic, own)]),
                 Err(error) if error.code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {}
                 Err(error) => report.fail(follower.topic_failure(&topic, &error)),
             }
@@ -138,14 +139,15 @@ impl LogQuery {
                 };
                 Some((name, replica))
             });
-            let lookups = Session::of(admin).lookups.clone();
-            searches.spawn(self.find_gaps(lookups, follower.clone(), leader, replicas.collect()));
+            let session = Session::of(admin).clone();
+            searches.spawn(self.find_gaps(session, follower.clone(), leader, replicas.collect()));
         }
 
         for result in searches.join_all().await {
             if let Some(found) = report.keep(result) {
                 report.gaps.extend(found.gaps);
                 report.doubtful_gaps.extend(found.doubtful_gaps);
+                report.untimed.extend(found.untimed);
                 report.unreadable.extend(found.unreadable);
                 report.failure = report.failure.take().max(found.failure);
             }
@@ -155,51 +157,60 @@ impl LogQuery {
 
     async fn find_gaps(
         self,
-        lookups: Lookups,
+        session: Session,
         follower: Logs,
         leader: Logs,
         replicas: LateReplicas,
     ) -> Result<LogReport, LogError> {
         let mut report = LogReport::default();
+        let Session { lookups, clock, .. } = &session;
+        let searches = lookups.first_covered(&leader, &replicas, clock, &mut report);
+        let searched = searches.await;
+        let now_ms = clock.now_ms();
+
         let mut gaps = BTreeMap::new();
         let mut inconclusive = Vec::new();
-        for (name, covered) in lookups.first_covered(&leader, &replicas, &mut report).await {
-            let missing = &replicas[&name].missing;
+        let mut untimed = Vec::new();
+        for (name, covered) in searched {
+            let start = replicas[&name].missing.end;
             let partition = (name.topic.clone(), name.partition.0);
-            let gap = covered.record.and_then(|record| {
-                Gap::find(self.follower, partition, record, missing.end, self.now_ms)
-            });
+            let gap = covered
+                .record
+                .and_then(|record| Gap::find(self.follower, partition, record, start, now_ms));
 
-            if let Some(gap) = gap {
-                gaps.insert(name, gap);
-            } else if covered.is_inconclusive {
-                inconclusive.push(name);
+            match (gap, covered.limit) {
+                (Some(gap), _) => gaps.extend([(name, gap)]),
+                (None, Some(LookupLimit::HiddenRecords)) => inconclusive.push(name),
+                (None, Some(LookupLimit::NoTimestamps)) => untimed.push(name),
+                (None, None) => {}
             }
         }
 
+        let compacted = inconclusive
+            .iter()
+            .filter(|name| replicas[*name].limits.compacts());
         let mut limited: BTreeMap<_, _> = gaps
             .keys()
-            .chain(
-                inconclusive
-                    .iter()
-                    .filter(|name| replicas[*name].limits.compacts()),
-            )
+            .chain(compacted)
+            .chain(&untimed)
             .map(|name| (name.clone(), replicas[name].limits))
             .collect();
         limited.retain(|_, limits| limits.has_size_limit());
         let sizes = follower.sizes(&limited, &mut report.unreadable).await;
         let sizes = report.keep(sizes).unwrap_or_default();
 
-        let shrunk = find_shrunk(&leader, &limited, &sizes, &mut report).await;
-        inconclusive.retain(|name| !shrunk.contains(name));
+        let doubtful = find_possibly_full(&leader, &limited, &sizes, &mut report).await;
+        inconclusive.retain(|name| !doubtful.contains(name));
         if let Some((first, others)) = inconclusive.split_first() {
             report.fail(LogError::inconclusive(leader.broker(), first, others.len()));
         }
 
-        gaps.retain(|name, _| {
-            let has_room = |&size: &i64| !replicas[name].limits.is_full(size);
-            !limited.contains_key(name) || sizes.get(name).is_some_and(has_room)
-        });
+        let has_room = |name: &TopicPartition| match limited.get(name) {
+            Some(limits) => sizes.get(name).is_some_and(|&size| !limits.is_full(size)),
+            None => true,
+        };
+        gaps.retain(|name, _| has_room(name));
+        untimed.retain(has_room);
 
         // The missing records precede the follower's first one, so they expire no later. Only the
         // message depends on this lookup.
@@ -208,23 +219,34 @@ impl LogQuery {
             .map(|name| (name.clone(), replicas[name].own_log()))
             .collect();
         let ignored = &mut LogReport::default();
-        let first = lookups.first_covered(&follower, &whole_logs, ignored).await;
+        let first = lookups
+            .first_covered(&follower, &whole_logs, clock, ignored)
+            .await;
 
         // The leader may have deleted the records since the first lookup.
-        let starts = report.keep_starts(leader.starts(gaps.keys().cloned().collect()).await?);
-        for (name, mut gap) in gaps {
-            let is_deleted = starts.get(&name) >= Some(&gap.offsets.end);
-            if is_deleted || report.unreadable.contains_key(&name) {
-                continue;
-            }
+        let suspects = gaps.keys().chain(&untimed).cloned().collect();
+        let starts = report.keep_starts(leader.starts(suspects).await?);
+        let is_still_later = |name: &TopicPartition| {
+            let is_deleted = starts.get(name) >= Some(&replicas[name].missing.end);
+            !is_deleted && !report.unreadable.contains_key(name)
+        };
+        gaps.retain(|name, _| is_still_later(name));
+        untimed.retain(is_still_later);
 
+        for name in untimed {
+            let partition = (name.topic, name.partition.0);
+            let replica = UntimedReplica::new(self.follower, partition);
+            report.untimed.push(replica);
+        }
+
+        for (name, mut gap) in gaps {
             let own = first.get(&name).and_then(|covered| covered.record);
             let newest_ms = own.map(|own| own.timestamp_ms).filter(|&ms| ms >= 0);
             let limits = replicas[&name].limits;
-            gap.ends_in = limits.time_to_expiry(newest_ms.unwrap_or(self.now_ms), self.now_ms);
+            gap.ends_in = limits.time_to_expiry(newest_ms.unwrap_or(now_ms), now_ms);
             gap.is_deletable = limits.allows_deletion() && !is_internal_topic(&name.topic);
 
-            if shrunk.contains(&name) {
+            if doubtful.contains(&name) {
                 report.doubtful_gaps.push(gap);
             } else {
                 report.gaps.push(gap);
@@ -318,27 +340,27 @@ impl LogReport {
     }
 }
 
-/// Returns the `limited` logs that [may have shrunk](LogLimits::may_have_shrunk). The leader's size
-/// is read only where the follower's is too small for that, and a failed read rules nothing out.
-async fn find_shrunk(
+/// Returns the `limited` logs that [may have been full](LogLimits::may_have_been_full). The leader's
+/// size is read only where the follower's is too small for that, and a failed read rules nothing out.
+async fn find_possibly_full(
     leader: &Logs,
     limited: &BTreeMap<TopicPartition, LogLimits>,
     follower_sizes: &BTreeMap<TopicPartition, i64>,
     report: &mut LogReport,
 ) -> BTreeSet<TopicPartition> {
-    let may_have_shrunk = |name: &TopicPartition, sizes: &BTreeMap<_, i64>| {
-        limited[name].may_have_shrunk(sizes.get(name).copied().unwrap_or(i64::MAX))
+    let may_have_been_full = |name: &TopicPartition, sizes: &BTreeMap<_, i64>| {
+        limited[name].may_have_been_full(sizes.get(name).copied().unwrap_or(i64::MAX))
     };
 
     let mut small = limited.clone();
-    small.retain(|name, limits| limits.compacts() && !may_have_shrunk(name, follower_sizes));
+    small.retain(|name, limits| limits.compacts() && !may_have_been_full(name, follower_sizes));
     let leader_sizes = leader.sizes(&small, &mut report.unreadable).await;
     let leader_sizes = report.keep(leader_sizes).unwrap_or_default();
 
     // A log that is not small has no size in `leader_sizes`, and so counts as large.
     limited
         .keys()
-        .filter(|name| may_have_shrunk(name, &leader_sizes))
+        .filter(|name| may_have_been_full(name, &leader_sizes))
         .cloned()
         .collect()
 }

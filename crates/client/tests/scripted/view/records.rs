@@ -6,7 +6,9 @@ mod lookups;
 mod orders;
 mod retries;
 mod unread;
+mod untimed;
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -73,14 +75,25 @@ fn set_offsets(
     cluster: &Cluster,
     respond: impl Fn(usize, &str, i64) -> Result<i64, ErrorCode> + Clone + Send + 'static,
 ) {
+    set_timed_offsets(cluster, -1, respond);
+}
+
+/// Like [`set_offsets`], but the newest record has the timestamp `newest_ms`.
+fn set_timed_offsets(
+    cluster: &Cluster,
+    newest_ms: i64,
+    respond: impl Fn(usize, &str, i64) -> Result<i64, ErrorCode> + Clone + Send + 'static,
+) {
     for id in 1..=3 {
         let respond = respond.clone();
         cluster
             .broker(id)
             .on(move |_, request: ListOffsetsRequest| {
                 let topics = request.topics.into_iter().map(|topic| {
-                    let result = respond(id, &topic.name, topic.partitions[0].timestamp);
+                    let timestamp = topic.partitions[0].timestamp;
+                    let result = respond(id, &topic.name, timestamp);
                     let found = ListOffsetsPartitionResponse {
+                        timestamp: if timestamp == -3 { newest_ms } else { -1 },
                         offset: result.unwrap_or(-1),
                         error_code: result.err().map_or(0, |code| code.0),
                         ..Default::default()
@@ -251,15 +264,63 @@ async fn waiting_check_compares_the_logs_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tiered_topic_is_skipped() {
+async fn tiered_topic_has_a_lookup_only_if_the_follower_starts_later() {
     let (cluster, lookups) = emptied(ErrorCode::NONE);
-    let configs = vec![
-        ("remote.storage.enable", "true"),
-        ("min.insync.replicas", "1"),
-    ];
-    set_configs(&cluster, 2, Ok(configs));
+    set_described(&cluster, |_, _| {
+        Ok(vec![("remote.storage.enable", "true", 1)])
+    });
+
+    set_replicas(&cluster, 0, &[1, 3]);
     assert!(check(&cluster.admin().await, strict_stop).await.passed);
     assert_eq!(lookups(), 0);
+
+    set_replicas(&cluster, 0, &[1, 2]);
+    let outcome = check(&cluster.admin().await, strict_stop).await;
+    assert_eq!(names(&outcome.successors[0].gaps), ["t-0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn size_limit_excuses_a_lone_gap_in_a_tiered_topic_only_while_it_uploads() {
+    for (is_read_only, has_gap) in [("false", false), ("true", true)] {
+        let (cluster, _) = emptied(ErrorCode::NONE);
+        set_described(&cluster, move |_, _| {
+            Ok(vec![
+                ("cleanup.policy", "delete", 1),
+                ("remote.log.copy.disable", is_read_only, 1),
+                ("remote.storage.enable", "true", 1),
+                ("retention.bytes", "1000000000", 1),
+            ])
+        });
+        let outcome = check(&cluster.admin().await, strict_stop).await;
+        assert_eq!(outcome.passed, !has_gap, "{:?}", outcome.assessment);
+    }
+}
+
+/// The controller's time comes from a request that every view sends anyway.
+#[tokio::test(start_paused = true)]
+async fn election_without_work_sends_no_request_for_the_time_or_the_logs() {
+    let cluster = healthy(&modern(), 1);
+    let admin = cluster.admin().await;
+    let mut election = Election::new(&admin, ElectionType::Preferred);
+    for server in &cluster.brokers {
+        server.on(|_, _: ElectLeadersRequest| Reply::Answer(Default::default()));
+    }
+    let is_complete = election.elect(&WholeCluster, scheduled(), drop).await;
+    assert!(is_complete.unwrap());
+
+    let mut counts = BTreeMap::<_, usize>::new();
+    for request in cluster.brokers.iter().flat_map(|server| server.requests()) {
+        *counts.entry(request.key).or_default() += 1;
+    }
+    let expected = BTreeMap::from([
+        (ApiKey::API_VERSIONS, 3),
+        (ApiKey::DESCRIBE_CONFIGS, 3),
+        (ApiKey::DESCRIBE_QUORUM, 1),
+        (ApiKey::ELECT_LEADERS, 1),
+        (ApiKey::LIST_OFFSETS, 3),
+        (ApiKey::METADATA, 14),
+    ]);
+    assert_eq!(counts, expected);
 }
 
 #[tokio::test(start_paused = true)]
@@ -277,6 +338,7 @@ async fn compacted_topic_with_a_size_limit_counts_once_its_broker_has_another_ga
                 _ => Ok(Vec::new()),
             }
         });
+        set_log_sizes(&cluster, 2, &["t", "u"], 400);
 
         // Only `t-0` is to move.
         let admissions = preview(&cluster, false).await;
@@ -369,7 +431,7 @@ async fn error_of_one_partition_hides_no_other_gap() {
     for code in [
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode::NOT_LEADER_OR_FOLLOWER,
-        ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT,
+        ErrorCode::CORRUPT_MESSAGE,
     ] {
         let cluster = two_topics(move |id, topic, timestamp| match (topic, timestamp) {
             ("u", 0..) => Err(code),

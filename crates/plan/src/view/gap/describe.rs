@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::Gap;
+use klamm_protocol::BrokerId;
+
+use super::{Gap, UntimedReplica};
+use crate::{PartitionId, Unverified};
 
 /// The number of partitions that a description names.
 const MAX_NAMED: usize = 5;
@@ -46,16 +49,40 @@ impl Gap {
 
     /// Returns the partition as `topic-index`, which is also the name of its directory.
     pub fn name(&self) -> String {
-        format!("{}-{}", self.partition.0, self.partition.1)
+        name(&self.partition)
     }
 
     /// Names the first partitions of `gaps`, and counts the others.
     pub fn names(gaps: &[Self]) -> String {
-        let named: Vec<_> = gaps.iter().take(MAX_NAMED).map(Self::name).collect();
-        match gaps.len() - named.len() {
-            0 => named.join(", "),
-            more => format!("{} and {more} more", named.join(", ")),
-        }
+        names(gaps.iter().map(|gap| &gap.partition))
+    }
+}
+
+impl UntimedReplica {
+    /// Describes what is unknown about these `replicas` of `broker`.
+    pub fn describe(broker: BrokerId, replicas: &[Self]) -> Unverified {
+        let partitions = names(replicas.iter().map(|replica| &replica.partition));
+        let subject = format!("that broker {broker} has all retained records of {partitions}");
+        let reason = "it has deleted records that the leader still has, but they have no \
+                      timestamps, so klamm cannot tell whether they had expired";
+        Unverified::new(Some(broker), subject, reason)
+    }
+
+    /// Returns the partition as `topic-index`, which is also the name of its directory.
+    pub fn name(&self) -> String {
+        name(&self.partition)
+    }
+}
+
+fn name((topic, index): &PartitionId) -> String {
+    format!("{topic}-{index}")
+}
+
+fn names<'a>(mut partitions: impl Iterator<Item = &'a PartitionId>) -> String {
+    let named: Vec<_> = partitions.by_ref().take(MAX_NAMED).map(name).collect();
+    match partitions.count() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
     }
 }
 

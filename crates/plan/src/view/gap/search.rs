@@ -15,10 +15,13 @@
 //! than an earlier segment that was emptied or awaits its deletion. The search can also miss a
 //! segment that precedes an emptied one of over twice its time span, or before Kafka 3.0 such an
 //! idle period.
+//!
+//! A log in which no record has a timestamp is [reported](LookupLimit::NoTimestamps), unless
+//! compaction may have emptied it instead.
 
 use std::collections::BTreeSet;
 
-use super::{LogLimits, TimedOffset};
+use super::{LogLimits, Tiering, TimedOffset};
 
 /// Probes are at most this fraction of the searched period apart.
 const MIN_PROBES: i64 = 16;
@@ -47,8 +50,17 @@ pub struct RecordSearch {
 pub struct FirstCovered {
     /// The earliest covered record that the lookups have shown.
     pub record: Option<TimedOffset>,
-    /// Whether the lookups have also shown that they cannot reach some earlier records.
-    pub is_inconclusive: bool,
+    /// Why the lookups cannot judge some earlier records, if they have shown that.
+    pub limit: Option<LookupLimit>,
+}
+
+/// Why a [`RecordSearch`] may have missed covered records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LookupLimit {
+    /// The lookups end in a segment that hides them.
+    HiddenRecords,
+    /// The log has no record with a timestamp.
+    NoTimestamps,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -59,6 +71,9 @@ enum Stage {
     Probing {
         newest: Option<TimedOffset>,
     },
+    /// No covered record was found. The oldest one shows whether the records have timestamps.
+    Oldest,
+    Untimed,
     Done(Option<TimedOffset>),
 }
 
@@ -87,7 +102,8 @@ impl RecordSearch {
             Stage::Probing { newest } => {
                 self.next_probe(newest.map_or(self.now_ms, |record| record.timestamp_ms))
             }
-            Stage::Done(_) => None,
+            Stage::Oldest => Some(0),
+            Stage::Untimed | Stage::Done(_) => None,
         }
     }
 
@@ -110,10 +126,19 @@ impl RecordSearch {
                 self.seems_empty = true;
                 self.skip_newest();
             }
-            // Even the newest record has expired, or there is none, so the first lookup was right.
-            (Stage::Newest, _) => self.stage = Stage::Done(None),
+            // Even the newest record has expired, so the first lookup was right.
+            (Stage::Newest, Some(newest)) if newest.timestamp_ms >= 0 => {
+                self.stage = Stage::Done(None);
+            }
+            // That lookup searches only the local segments, which may all have been uploaded.
+            (Stage::Newest, _) if self.limits.tiering != Tiering::Off => self.stage = Stage::Oldest,
+            (Stage::Newest, _) | (Stage::Oldest, None) => self.stage = Stage::Untimed,
+            (Stage::Oldest, Some(_)) => self.stage = Stage::Done(None),
             (_, Some(record)) => self.hit = Some((timestamp, record)),
-            (_, None) => self.misses.extend([timestamp]),
+            (_, None) => {
+                self.misses.insert(timestamp);
+                self.end_blind_probing();
+            }
         }
     }
 
@@ -121,13 +146,20 @@ impl RecordSearch {
     pub fn skip_newest(&mut self) {
         if let Stage::Newest = self.stage {
             self.stage = Stage::Probing { newest: None };
+            self.end_blind_probing();
         }
     }
 
     /// Returns the result of a search that has ended.
     pub fn result(&self) -> FirstCovered {
         let compacts = self.limits.compacts();
-        let (record, is_inconclusive) = match (self.stage, self.hit) {
+        let (record, has_hidden) = match (self.stage, self.hit) {
+            (Stage::Untimed, _) => {
+                return FirstCovered {
+                    record: None,
+                    limit: Some(LookupLimit::NoTimestamps),
+                };
+            }
             (Stage::Done(record), _) => (record, false),
             // Without compaction, every earlier offset has a record, whose age is unknown.
             (_, Some((_, record))) => (Some(record), !compacts && record.offset > self.start),
@@ -135,12 +167,21 @@ impl RecordSearch {
             (Stage::Probing { newest: Some(last) }, None) => {
                 ((last.offset >= self.start).then_some(last), true)
             }
-            // The usual reason is that all records have expired, unless the topic is compacted.
-            (_, None) => (None, compacts && !self.seems_empty),
+            // Only the search in a compacted log ends without having seen a record.
+            (_, None) => (None, !self.seems_empty),
         };
         FirstCovered {
             record,
-            is_inconclusive,
+            limit: has_hidden.then_some(LookupLimit::HiddenRecords),
+        }
+    }
+
+    /// Turns to the oldest record once all probes have missed, and the newest record is unknown. In
+    /// a compacted log, that lookup would prove nothing, because the first segment may be empty.
+    fn end_blind_probing(&mut self) {
+        let is_blind = matches!(self.stage, Stage::Probing { newest: None }) && self.hit.is_none();
+        if is_blind && !self.limits.compacts() && self.next_lookup().is_none() {
+            self.stage = Stage::Oldest;
         }
     }
 

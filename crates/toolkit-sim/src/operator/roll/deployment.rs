@@ -634,6 +634,7 @@ impl<'a> Deployment<'a> {
                     _ => {}
                 }
             }),
+            RollEvent::Screened(admission) => operator.trace_note(admission),
             RollEvent::Restarted(id) => _ = history.confirmed.insert(*id),
             RollEvent::Restarting(step) => operator.world.check(|checker, cluster| {
                 history.run.last_step.clone_from(step);

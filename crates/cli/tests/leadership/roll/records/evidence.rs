@@ -163,6 +163,39 @@ async fn check_lists_the_gaps_once_the_broker_is_corrected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn later_start_without_timestamps_is_listed_and_only_noted() {
+    let mut case = Case::new("check --gaps --topic untimed", true).await;
+    case.f.create("untimed", &[&[1, 2]]).await;
+    let producer = Producer::connect(case.f.config.clone(), Default::default())
+        .await
+        .unwrap();
+    let record = ProducerRecord::new("untimed").partition(0).value("x");
+    let delivery = producer.send(record.timestamp(-1)).await;
+    delivery.unwrap().await.unwrap();
+
+    let broker = ConfigResource::broker(BrokerId(2));
+    case.f.set_config(broker, "log.retention.ms", "1").await;
+    eventually("the deletion", async || {
+        case.offset_in("untimed", 2, 0, LogStart).await == Some(1)
+    })
+    .await;
+    case.set_retention(7).await;
+
+    let directory = case.f.expand("@broker-2/untimed-0");
+    let listed = case.run("", 0, "cannot judge 1 replica without").await;
+    assert!(listed.stdout.contains(&directory), "{listed}");
+    let row = "broker=2 topic=untimed partition=0 timestamps=none";
+    case.run("--output plain", 0, row).await;
+    let listed = case.run("--output json", 0, "").await;
+    let report: Value = listed.stdout.parse().unwrap();
+    assert_eq!(report["without_timestamps"][0]["directory"], directory);
+
+    case.command = "transfer --topic untimed --partition 0 --to 2 --plan @p --strict";
+    let note = "note: not verified: that broker 2 has all retained records of untimed-0";
+    case.run("", 0, note).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn deletion_by_size_leaves_a_gap() {
     let mut case = Case::new(CHECK, true).await;
     case.set_retention(7).await;

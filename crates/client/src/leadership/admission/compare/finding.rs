@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Expectation, Gap, Refusal, Unverified};
+use klamm_plan::{Expectation, Gap, Refusal, UntimedReplica, Unverified};
 use klamm_protocol::SmallString;
 
 use super::is_retention;
@@ -31,6 +31,11 @@ pub(crate) enum Finding {
     },
     /// The broker lacks records of the partitions that it is to lead.
     Gaps { broker: BrokerId, gaps: Vec<Gap> },
+    /// Some of those partitions may have a gap, which no lookup can show. This refuses nothing.
+    Untimed {
+        broker: BrokerId,
+        replicas: Vec<UntimedReplica>,
+    },
     /// An earlier command has drained the broker after a failed trial.
     EarlierTrial { broker: BrokerId },
     /// The broker has a recorded compaction, which may have affected these replicas.
@@ -76,7 +81,7 @@ impl Finding {
             Self::Compacted { .. } => Some(Evidence::RecordedCompaction),
             Self::EarlierTrial { .. } => Some(Evidence::FailedTrial),
             Self::Unverified { evidence, .. } => Some(*evidence),
-            Self::Inconclusive(_) => None,
+            Self::Untimed { .. } | Self::Inconclusive(_) => None,
         }
     }
 
@@ -94,7 +99,10 @@ impl Finding {
             Self::Gaps { .. } => refusal.has_gaps = true,
             Self::Compacted { .. } => refusal.may_be_compacted = true,
             Self::EarlierTrial { .. } => refusal.failed_trial = true,
-            Self::Listener { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => {}
+            Self::Listener { .. }
+            | Self::Untimed { .. }
+            | Self::Unverified { .. }
+            | Self::Inconclusive(_) => {}
         }
     }
 
@@ -132,7 +140,7 @@ impl Finding {
             Self::Listener { .. } => Some(AdmissionStep::Listeners),
             Self::Gaps { .. } | Self::Compacted { .. } => Some(AdmissionStep::Logs),
             Self::EarlierTrial { .. } => Some(AdmissionStep::EarlierTrial),
-            Self::Unverified { .. } | Self::Inconclusive(_) => None,
+            Self::Untimed { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
         }
     }
 
@@ -178,6 +186,10 @@ impl fmt::Display for Finding {
         match self {
             Self::Setting { detail, .. } | Self::Listener { detail, .. } => f.write_str(detail),
             Self::Gaps { gaps, .. } => f.write_str(&Gap::describe(gaps)),
+            Self::Untimed { broker, replicas } => {
+                let item = UntimedReplica::describe(*broker, replicas);
+                write!(f, "not verified: {item}")
+            }
             Self::EarlierTrial { broker } => write!(
                 f,
                 "broker {broker} has failed its trial in an earlier command, and has not been \

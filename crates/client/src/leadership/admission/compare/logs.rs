@@ -36,6 +36,12 @@ pub(super) async fn compare(
             find(&view.cluster, name).is_some_and(|partition| partition.isr.contains(&broker))
         });
 
+        if !report.untimed.is_empty() {
+            let replicas = std::mem::take(&mut report.untimed);
+            findings.push(Finding::Untimed { broker, replicas });
+        }
+
+        // Only the following findings keep a recorded compaction from ending.
         let known = findings.len();
         findings.extend(
             unverified(broker, &report).map(|(evidence, item)| Finding::Unverified {
@@ -230,7 +236,6 @@ fn references(view: &View, follower: BrokerId, names: &[TopicPartition]) -> Refe
 fn query(admin: &Admin, view: &View, follower: BrokerId, policy: &Policy) -> LogQuery {
     LogQuery {
         follower,
-        now_ms: policy.now_ms(),
         topic_configs: policy.topic_configs(admin, view),
     }
 }

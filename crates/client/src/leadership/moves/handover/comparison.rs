@@ -255,6 +255,7 @@ impl Comparison {
         gaps.retain(|_| self.policy.rules.refuses(Evidence::Gap, broker));
         let mut result = Admission::of_gaps(broker, gaps);
         result.unverified.extend(missing);
+        result.untimed = report.untimed;
 
         self.findings.send_modify(|findings| {
             findings.add(result);

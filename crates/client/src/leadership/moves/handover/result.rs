@@ -9,7 +9,7 @@ use super::{Handover, name_of};
 use crate::BrokerId;
 use crate::leadership::moves::find;
 use crate::leadership::reorder::Rejections;
-use crate::leadership::{ExecuteOptions, Execution, Outcome, topic_partition};
+use crate::leadership::{Admission, ExecuteOptions, Execution, Outcome, topic_partition};
 
 impl Handover<'_> {
     /// Compares the successors, and predicts the result of a run. This changes nothing in the
@@ -113,6 +113,20 @@ impl Handover<'_> {
             let mut obstacles = [Obstacle::Gap(id), Obstacle::NotAdmitted(id)].into_iter();
             obstacles.any(|obstacle| outcomes.contains(&Outcome::Skipped(obstacle)))
         });
+
+        // Only the replicas that have been elected need a note.
+        for result in &self.findings.results {
+            let mut note = Admission::compared(result.broker);
+            note.untimed.clone_from(&result.untimed);
+            note.untimed.retain(|replica| {
+                let (topic, index) = &replica.partition;
+                let partition = view.cluster.partition(topic, *index);
+                partition.is_some_and(|partition| partition.leader == Some(replica.broker))
+            });
+            if !note.untimed.is_empty() {
+                note.merge_into(&mut admissions);
+            }
+        }
 
         Execution {
             plan,

@@ -267,6 +267,11 @@ fn found_record(
     response: Option<&ListOffsetsPartitionResponse>,
 ) -> Result<Option<TimedOffset>, PartitionError> {
     let response = response.ok_or_else(PartitionError::left_out)?;
+
+    // Before Kafka 4.0, a topic can have a message format without timestamps.
+    if response.error_code == ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT.0 {
+        return Ok(None);
+    }
     PartitionError::check(response.error_code, None)?;
 
     Ok((response.offset >= 0).then_some(TimedOffset {

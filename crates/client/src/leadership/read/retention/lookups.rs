@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::logs::Logs;
 use super::{LateReplica, LateReplicas, LogError, LogReport};
 use crate::TopicPartition;
-use crate::leadership::simulation::wall_clock_ms;
+use crate::leadership::clock::ClusterClock;
 
 /// Half of the time for which a covered record stays covered, so that it cannot expire meanwhile.
 const MAX_AGE: Duration = Duration::from_secs(300);
@@ -76,6 +76,7 @@ impl Lookups {
         &self,
         logs: &Logs,
         replicas: &LateReplicas,
+        clock: &ClusterClock,
         report: &mut LogReport,
     ) -> BTreeMap<TopicPartition, FirstCovered> {
         let mut found = BTreeMap::new();
@@ -109,7 +110,7 @@ impl Lookups {
         loop {
             let room = queue.request_size().saturating_sub(running.len());
             for name in unknown.by_ref().take(room) {
-                running.insert(name.clone(), Running::new(&replicas[name]));
+                running.insert(name.clone(), Running::new(&replicas[name], clock));
             }
             if running.is_empty() {
                 queue.connection = None;
@@ -210,9 +211,9 @@ impl Stored {
 }
 
 impl Running {
-    fn new(replica: &LateReplica) -> Self {
+    fn new(replica: &LateReplica, clock: &ClusterClock) -> Self {
         Self {
-            search: RecordSearch::new(replica.limits, replica.missing.start, wall_clock_ms()),
+            search: RecordSearch::new(replica.limits, replica.missing.start, clock.now_ms()),
             began_at: Instant::now(),
         }
     }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Brokers;
 use crate::leadership::Poller;
+use crate::leadership::clock::ClusterClock;
 use crate::{Admin, ClientError, QuorumDescription, QuorumReplica};
 
 /// How long a replica has to catch up again. This exceeds the two seconds for which a stopped
@@ -112,11 +113,18 @@ impl QuorumWatch {
     }
 }
 
-/// Describes the quorum. Returns `None` if the brokers do not support that.
+/// Describes the quorum, and sets the [`ClusterClock`]. Returns `None` if the brokers do not support
+/// the request.
 pub(super) async fn describe(admin: &Admin) -> Option<Result<QuorumDescription, ClientError>> {
     match admin.describe_quorum().await {
         Err(ClientError::Unsupported { .. }) => None,
-        result => Some(result),
+        Err(error) => Some(Err(error)),
+        Ok(quorum) => {
+            if let Some(time_ms) = quorum.time_ms() {
+                ClusterClock::of(admin).set(time_ms);
+            }
+            Some(Ok(quorum))
+        }
     }
 }
 

@@ -1,8 +1,6 @@
 //! A `compact,delete` topic with a retention of 30 days. Broker 2 starts at offset 5, and the
 //! leader's first segment is empty, so that a lookup that ends there has no result.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use super::*;
 
 const DAY_MS: i64 = 86_400_000;
@@ -16,8 +14,7 @@ fn site(emptied_days: i64, records: &'static [(i64, i64)]) -> Cluster {
     ];
     set_described(&cluster, move |_, _| Ok(limits.clone()));
 
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let time = move |days: i64| now.as_millis() as i64 - days * DAY_MS;
+    let time = |days: i64| START_MS - days * DAY_MS;
     for id in 1..=3 {
         cluster
             .broker(id)
@@ -59,28 +56,18 @@ async fn emptied_segment_hides_no_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn size_limit_excuses_a_lone_gap_only_if_a_replica_is_near_it() {
-    for (sizes, has_gap) in [([10, 10], true), ([950, 10], false), ([10, 950], false)] {
+    for (sizes, has_gap) in [([10, 10], true), ([1000, 10], false), ([10, 1000], false)] {
         let cluster = site(20, &[(2, 10), (9, 0)]);
         set_described(&cluster, |_, _| {
             Ok(vec![
                 ("cleanup.policy", "compact,delete", 4),
                 ("retention.ms", "2592000000", 4),
                 ("retention.bytes", "4000", 4),
-                ("segment.bytes", "100", 4),
+                ("segment.bytes", "1000", 4),
             ])
         });
-        for (id, partition_size) in (1..).zip(sizes) {
-            cluster.broker(id).on(move |_, _: DescribeLogDirsRequest| {
-                let mut response = DescribeLogDirsResponse::default();
-                let topic = response
-                    .results
-                    .push_mut(Default::default())
-                    .topics
-                    .push_mut(Default::default());
-                topic.name = "t".into();
-                topic.partitions.push_mut(Default::default()).partition_size = partition_size;
-                Reply::Answer(response)
-            });
+        for (id, bytes) in (1..).zip(sizes) {
+            set_log_sizes(&cluster, id, &["t"], bytes);
         }
 
         let admissions = preview(&cluster, false).await;
@@ -118,4 +105,26 @@ async fn log_without_any_result_only_warns() {
     let reason = &outcome.assessment.unverified[0].reason;
     assert!(reason.contains("records of t-0 on broker 1"), "{reason}");
     assert!(is_admitted(&cluster).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn controllers_time_keeps_running_after_a_failed_read() {
+    // By the host's clock, these records have long expired.
+    let cluster = site(40, &[(2, 10), (9, 0)]);
+    let admin = cluster.admin().await;
+    read_view(&admin, ViewOptions::METADATA).await.unwrap();
+
+    for server in &cluster.brokers {
+        server.on(|_, _: DescribeQuorumRequest| {
+            Reply::Answer(DescribeQuorumResponse {
+                error_code: ErrorCode::UNKNOWN_SERVER_ERROR.0,
+                ..Default::default()
+            })
+        });
+    }
+    tokio::time::sleep(2 * 3_600 * SECOND).await;
+
+    let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
+    let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
+    assert_eq!(list.gaps[0].age.as_secs() / 3_600, 10 * 24 + 2);
 }

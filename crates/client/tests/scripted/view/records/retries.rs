@@ -21,7 +21,7 @@ impl Site {
     fn new(start: impl Fn(usize) -> Result<i64, ErrorCode> + Clone + Send + 'static) -> Self {
         let cluster = healthy(&zookeeper_mode(), 1);
         set_replicas(&cluster, 0, &[2, 1]);
-        set_offsets(&cluster, move |id, _, timestamp| match timestamp {
+        set_timed_offsets(&cluster, 0, move |id, _, timestamp| match timestamp {
             -1 => Ok(10),
             // A time limit covers no record.
             1.. => Ok(-1),
