@@ -10,7 +10,7 @@ mod quorum;
 use std::time::Duration;
 
 use klamm_controller::{
-    ElectLeaders, Now, alter_partition_reassignments, list_partition_reassignments,
+    Decision, ElectLeaders, Now, alter_partition_reassignments, list_partition_reassignments,
 };
 use klamm_protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use klamm_protocol::messages::alter_replica_log_dirs::AlterReplicaLogDirsRequest;
@@ -33,6 +33,7 @@ use crate::checker::Checker;
 use crate::cluster::{Cluster, Node};
 use crate::fault::{Boundary, Fault, Read, ReadScope};
 use crate::scenario::Change;
+use crate::sequences::Witness;
 use crate::steps::{StepKind, Steps};
 
 const ROUTES: [Route; 16] = [
@@ -59,6 +60,7 @@ pub(crate) struct Context<'a> {
     pub(crate) cluster: &'a mut Cluster,
     pub(crate) checker: &'a mut Checker,
     pub(crate) steps: &'a mut Steps,
+    pub(crate) witness: Option<&'a Witness>,
     pub(crate) node: BrokerId,
     pub(crate) sent_at: Duration,
 }
@@ -212,6 +214,7 @@ impl Handler for ElectLeadersRequest {
             cluster,
             checker,
             steps,
+            witness,
             sent_at,
             ..
         } = context;
@@ -224,13 +227,15 @@ impl Handler for ElectLeadersRequest {
         let decision = election.decide(&cluster.controller.view(), Now(cluster.now));
         cluster.trace("klamm sends ElectLeaders");
         for change in &decision.leader_changes {
-            checker.check_election(cluster, change, sent_at);
+            if witness.is_none() {
+                checker.check_election(cluster, change, sent_at);
+            }
             cluster.cross(Boundary::Election, change.to);
         }
         if let Some(change) = decision.leader_changes.first() {
             steps.take(cluster, StepKind::Election, Some(change.to));
         }
-        cluster.commit(decision)
+        commit(cluster, decision, witness, sent_at)
     }
 }
 
@@ -242,19 +247,22 @@ impl Handler for AlterPartitionReassignmentsRequest {
             cluster,
             checker,
             steps,
+            witness,
             sent_at,
             ..
         } = context;
         cluster.trace("klamm sends AlterPartitionReassignments");
         let decision = alter_partition_reassignments(&cluster.controller.view(), &self);
-        checker.check_reorder(cluster, &self, &decision.response, sent_at);
+        if witness.is_none() {
+            checker.check_reorder(cluster, &self, &decision.response, sent_at);
+        }
         let partitions = self.topics.iter().flat_map(|it| &it.partitions);
         let preferred = partitions.filter_map(|it| Some(BrokerId(*it.replicas.as_ref()?.first()?)));
         for id in preferred.clone() {
             cluster.cross(Boundary::Reorder, id);
         }
         steps.take(cluster, StepKind::Reorder, preferred.min());
-        cluster.commit(decision)
+        commit(cluster, decision, witness, sent_at)
     }
 }
 
@@ -264,4 +272,18 @@ impl Handler for ListPartitionReassignmentsRequest {
     fn handle(self, context: Context<'_>) -> Self::Response {
         list_partition_reassignments(&context.cluster.controller.view(), &self)
     }
+}
+
+/// Commits a request that changes leaders or replica lists.
+fn commit<R>(
+    cluster: &mut Cluster,
+    decision: Decision<R>,
+    witness: Option<&Witness>,
+    sent_at: Duration,
+) -> R {
+    let response = cluster.commit(decision);
+    if let Some(witness) = witness {
+        witness.note_request(cluster, sent_at);
+    }
+    response
 }

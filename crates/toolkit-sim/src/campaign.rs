@@ -1,6 +1,6 @@
 //! Selects seeds and cases, and runs them on all cores.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
 use std::ops::{ControlFlow, Range};
 use std::sync::{Mutex, mpsc};
@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use crate::scenario::Scenario;
 use crate::sweep::{Base, Case, bases, incident_cases, link_cases, pair_cases};
-use crate::{Report, simulate};
+use crate::{DEFAULT_SEEDS, DEFAULT_SEQUENCES, Report, sequences, simulate};
 
 /// A set of runs.
 #[derive(Clone, Debug, Default)]
@@ -19,6 +19,8 @@ pub struct Campaign {
     pub seeds: Range<u64>,
     /// The cases of the sweep.
     pub cases: Cases,
+    /// The seeds of the free sequences.
+    pub sequences: BTreeSet<u64>,
 }
 
 /// A selection from the cases of the sweep.
@@ -38,13 +40,33 @@ pub enum Cases {
 enum Job {
     Seed(u64),
     Case(Box<Case>),
+    Sequence(u64),
 }
 
 impl Campaign {
+    /// Returns the default run.
+    pub fn standard() -> Self {
+        Self {
+            seeds: DEFAULT_SEEDS,
+            cases: Cases::Sample(0),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the free sequences of the default run. They show every known failure.
+    pub fn standard_sequences() -> Self {
+        let known = sequences::seeds_of_known_failures();
+        Self {
+            sequences: DEFAULT_SEQUENCES.chain(known).collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the sum of the runs. `observe` receives each report as soon as its run ends, and can
     /// end the campaign.
     pub fn run(&self, mut observe: impl FnMut(&Report) -> ControlFlow<()>) -> Report {
         let mut jobs = Vec::from_iter(self.seeds.clone().map(Job::Seed));
+        jobs.extend(self.sequences.iter().copied().map(Job::Sequence));
         let unsampled = link_cases()
             .into_iter()
             .chain(incident_cases())
@@ -111,10 +133,12 @@ impl Job {
         let name = match &self {
             Self::Seed(seed) => format!("--seed {seed}"),
             Self::Case(case) => case.replay(),
+            Self::Sequence(seed) => sequences::replay(*seed),
         };
         let thread = thread::Builder::new().name(name).spawn(move || match self {
             Self::Seed(seed) => simulate(seed, |rng| Scenario::random(seed, rng)),
             Self::Case(case) => case.run(),
+            Self::Sequence(seed) => sequences::simulate(seed),
         });
         let thread = thread.expect("a thread can be started");
         thread.join().expect("the run does not panic")

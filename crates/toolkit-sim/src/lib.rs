@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `scenario`, `fault`, `traffic` | Derive a cluster, a command and its faults from the seed |
 //! | `sweep`, `steps` | Disrupt a few base scenarios at each of their steps |
+//! | `sequences` | Runs free sequences of commands on three hosts, with its own model and checks |
 //! | `campaign` | Selects the runs, and spreads them over the cores |
 //! | `cluster` | Models processes, the quorum and replication, around the production controller |
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
@@ -25,6 +26,7 @@ mod network;
 mod operator;
 mod report;
 mod scenario;
+mod sequences;
 mod steps;
 mod survey;
 mod sweep;
@@ -49,6 +51,9 @@ use crate::world::World;
 
 /// The seeds of the default run.
 pub const DEFAULT_SEEDS: Range<u64> = 0..400;
+
+/// The seeds of the default run's free sequences.
+pub const DEFAULT_SEQUENCES: Range<u64> = 0..300;
 
 fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     let directory = scratch_directory();

@@ -9,7 +9,7 @@
 use std::ops::{ControlFlow, Range};
 use std::process::ExitCode;
 
-use klamm_toolkit_sim::{Campaign, Cases, DEFAULT_SEEDS, Producers, Report, run};
+use klamm_toolkit_sim::{Campaign, Cases, Producers, Report, run};
 
 const USAGE: &str = "\
 usage: klamm-toolkit-sim [OPTION]
@@ -22,6 +22,9 @@ That run also fails if it excuses violations much more often than usual.
   --case NAME             shows a case of the sweep, such as drain/3/Kill-Undo, or a base's steps
   --cases PATTERN         runs the matching cases, such as 'roll*/*/Kill*'
   --sample N              runs the sample of the sweep that this seed draws
+  --sequence N            shows the free sequence of one seed
+  --sequences FIRST..END  runs the free sequences of these seeds
+  --sequences default     runs those of the default run, which must show every known failure
   --producers FIRST..END  reports how often each kind of producers stops a good roll
   --fresh OPTION          lists all failures, but fails only for lost records or unusually many";
 
@@ -42,7 +45,7 @@ fn main() -> ExitCode {
     }
     println!("{report}");
 
-    let errors = if is_fresh {
+    let mut errors = if is_fresh {
         report.unusual_failures()
     } else if args.is_empty() {
         // Only the default run has known counts.
@@ -50,6 +53,9 @@ fn main() -> ExitCode {
     } else {
         Vec::new()
     };
+    if args == ["--sequences", "default"] {
+        errors.extend(report.vanished_failures());
+    }
     for error in &errors {
         eprintln!("error: {error}");
     }
@@ -75,12 +81,15 @@ fn simulate(args: &[String]) -> Option<Report> {
         }
         "--producers" => return Some(survey(parse_seeds(value)?)),
         "--seeds" => campaign.seeds = parse_seeds(value)?,
+        "--sequence" => campaign.sequences = [value.parse().ok()?].into(),
+        "--sequences" if value == "default" => campaign = Campaign::standard_sequences(),
+        "--sequences" => campaign.sequences = parse_seeds(value)?.collect(),
         "--sample" => campaign.cases = Cases::Sample(value.parse().ok()?),
         "--case" | "--cases" => campaign.cases = Cases::Matching(value.clone()),
         _ => return None,
     }
     Some(campaign.run(|report| {
-        match flag == "--case" {
+        match flag == "--case" || flag == "--sequence" {
             true => print_trace(report),
             false => print_violations(report),
         }
@@ -89,11 +98,7 @@ fn simulate(args: &[String]) -> Option<Report> {
 }
 
 fn run_default() -> Report {
-    let campaign = Campaign {
-        seeds: DEFAULT_SEEDS,
-        cases: Cases::Sample(0),
-    };
-    campaign.run(|report| match report.has_passed() {
+    Campaign::standard().run(|report| match report.has_passed() {
         true => ControlFlow::Continue(()),
         false => ControlFlow::Break(()),
     })

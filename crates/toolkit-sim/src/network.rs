@@ -158,6 +158,7 @@ impl World {
             cluster,
             checker,
             steps,
+            witness: self.witness.as_ref(),
             node,
             sent_at,
         }

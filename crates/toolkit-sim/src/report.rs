@@ -1,6 +1,6 @@
 //! The results of runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -11,6 +11,9 @@ use crate::checker::{Check, Violation};
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::scenario::{Access, Damage, DeniedApi, Mistake, Restart};
 use crate::steps::Step;
+
+/// How many seeds the summary lists for a known failure.
+const LISTED_SEEDS: usize = 5;
 
 /// The result of one run, or the sum of several.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub struct Report {
     /// The longest time that a record has waited for its commit on a single run's narrow link.
     pub(crate) longest_commit: Duration,
     pub(crate) milestones: BTreeMap<Milestone, u64>,
+    /// The seeds of the free sequences that show each known failure.
+    pub(crate) known_failures: BTreeMap<&'static str, BTreeSet<u64>>,
     response_bytes: usize,
     /// A hash of all requests, responses and events, with their times. It does not depend on the
     /// order of the runs.
@@ -75,6 +80,8 @@ pub(crate) enum Milestone {
     /// The operator has followed this advice of `check`.
     Cure(&'static str),
     Checked(Check),
+    /// The model of a free sequence has made this check.
+    SequenceCheck(&'static str),
     /// A violation was excused, because its cause was too recent to observe.
     TooRecent(Check),
     /// A violation was excused, because the toolkit had named the missing evidence.
@@ -162,6 +169,9 @@ impl Report {
         self.requests += other.requests;
         self.response_bytes += other.response_bytes;
         self.digest = self.digest.wrapping_add(other.digest);
+        for (name, seeds) in other.known_failures {
+            self.known_failures.entry(name).or_default().extend(seeds);
+        }
         for (milestone, count) in other.milestones {
             *self.milestones.entry(milestone).or_default() += count;
         }
@@ -172,6 +182,11 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (milestone, count) in &self.milestones {
             writeln!(f, "{count:7} {milestone:?}")?;
+        }
+        for (name, seeds) in &self.known_failures {
+            let first: Vec<_> = seeds.iter().take(LISTED_SEEDS).collect();
+            let count = seeds.len();
+            writeln!(f, "{count:7} known failure: {name}; sequences {first:?}")?;
         }
         for failure in self.failures() {
             writeln!(f, "{failure}")?;

@@ -34,7 +34,7 @@ use crate::checker::Check;
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::report::Milestone;
 use crate::scenario::{Access, DeniedApi, Mistake, Restart, Scenario};
-use crate::{Campaign, Cases, DEFAULT_SEEDS, Report, run, simulate};
+use crate::{Campaign, DEFAULT_SEEDS, Report, run, simulate};
 
 impl Scenario {
     /// Asserts that all checks pass, and that no command has to be repeated.
@@ -123,7 +123,7 @@ fn regression_seeds_pass() {
 fn seeds_pass_and_cover_every_fault() {
     let campaign = Campaign {
         seeds: DEFAULT_SEEDS,
-        cases: Cases::None,
+        ..Campaign::default()
     };
     let mut report = campaign.run(|_| std::ops::ControlFlow::Continue(()));
     // No default seed closes a controller's port.

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::checker::Checker;
 use crate::cluster::{Cluster, TICK};
+use crate::sequences::Witness;
 use crate::steps::{StepKind, Steps};
 
 thread_local! {
@@ -22,6 +23,8 @@ pub(crate) struct World {
     cluster: Arc<Mutex<Cluster>>,
     checker: Arc<Mutex<Checker>>,
     steps: Arc<Mutex<Steps>>,
+    /// Judges the requests of a free sequence, instead of the checker.
+    pub(crate) witness: Option<Witness>,
 }
 
 impl World {
@@ -30,6 +33,7 @@ impl World {
             cluster: Arc::new(Mutex::new(cluster)),
             checker: Arc::default(),
             steps: Arc::default(),
+            witness: None,
         }
     }
 
@@ -39,9 +43,18 @@ impl World {
             cluster: self.cluster.clone(),
             checker: Arc::default(),
             steps: Arc::default(),
+            witness: None,
         };
         rival.checker().is_rival = true;
         rival
+    }
+
+    /// Returns the same cluster, for one process of a free sequence.
+    pub(crate) fn witnessed_by(&self, witness: Witness) -> Self {
+        Self {
+            witness: Some(witness),
+            ..self.for_rival()
+        }
     }
 
     /// Advances the cluster with tokio's clock, until a check fails.
@@ -60,10 +73,17 @@ impl World {
     /// Like [`Self::run`], but no violation ends the run.
     #[cfg(test)]
     pub(crate) async fn run_unchecked(&self) -> ! {
+        self.run_observed(|_| {}).await
+    }
+
+    /// Advances the cluster without a checker, and calls `observe` after each tick.
+    pub(crate) async fn run_observed(&self, observe: impl Fn(&Cluster)) -> ! {
         self.start_host_clock();
         loop {
             sleep(TICK).await;
-            self.cluster().tick();
+            let mut cluster = self.cluster();
+            cluster.tick();
+            observe(&cluster);
         }
     }
 

@@ -16,14 +16,14 @@ fn assert_passes(campaign: &Campaign) {
 fn seeds_pass() {
     assert_passes(&Campaign {
         seeds: 0..20,
-        cases: Cases::None,
+        ..Campaign::default()
     });
 }
 
 #[test]
 fn drain_survives_a_kill_at_every_step() {
     assert_passes(&Campaign {
-        seeds: 0..0,
         cases: Cases::Matching("drain/*/Kill*".to_owned()),
+        ..Campaign::default()
     });
 }

@@ -288,11 +288,20 @@ impl Cluster {
         partition.apply(leader, &state, self.now, Duration::ZERO);
     }
 
-    /// Creates a topic, without the partitions that would have no active replica. The `returned`
-    /// broker leads only those that have no other.
-    pub(super) fn create_topic(&mut self, topic: &TopicSpec, returned: Option<BrokerId>) {
+    /// Creates a topic with [its partitions](Self::add_partitions).
+    pub(crate) fn create_topic(&mut self, topic: &TopicSpec, returned: Option<BrokerId>) {
+        self.add_topic(topic);
+        self.add_partitions(topic, returned);
+    }
+
+    /// Adds the partitions of `topic` to the topic of that name, up to the first that would have no
+    /// active replica. The `returned` broker leads only those that have no other.
+    pub(crate) fn add_partitions(&mut self, topic: &TopicSpec, returned: Option<BrokerId>) {
         let name = topic.name.as_str();
-        let topic_id = self.add_topic(topic);
+        let existing = self.controller.metadata.image.topics().by_name(name);
+        let existing = existing.expect("the topic has been created");
+        let topic_id = existing.id();
+        let first_index = existing.partitions().count() as i32;
 
         let mut hosts = Vec::from_iter((1..=self.spec.brokers).map(BrokerId));
         // The scenario's topics are older than its cordon.
@@ -321,7 +330,7 @@ impl Cluster {
             };
             let place = Place {
                 topic: topic_id,
-                index: PartitionIndex(index),
+                index: PartitionIndex(first_index + index),
             };
             self.add_partition(topic, place, &replicas, &isr, *leader);
         }

@@ -9,7 +9,7 @@ use super::{Command, Scenario};
 use crate::traffic::Traffic;
 
 /// A machine with its own default drain files and plan files.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     #[default]
     A,
@@ -58,7 +58,7 @@ pub(crate) enum Damage {
 impl Host {
     pub(crate) const ALL: [Self; 3] = [Self::A, Self::B, Self::C];
 
-    fn random(rng: &mut Rng) -> Self {
+    pub(crate) fn random(rng: &mut Rng) -> Self {
         Self::ALL[rng.usize(..Self::ALL.len())]
     }
 }

@@ -8,8 +8,8 @@ use crate::{Campaign, Cases, Report};
 /// The default run has all nodes and layouts.
 fn pass(pattern: &str) -> Report {
     let campaign = Campaign {
-        seeds: 0..0,
         cases: Cases::Matching(format!("incidents/{pattern}")),
+        ..Campaign::default()
     };
 
     let report = campaign.run(|_| ControlFlow::Continue(()));

@@ -151,8 +151,8 @@ fn later_start_without_timestamps_is_named_and_fails_no_strict_command() {
 #[test]
 fn no_command_elects_an_incomplete_replica() {
     let campaign = Campaign {
-        seeds: 0..0,
         cases: Cases::Matching("gap-*".to_owned()),
+        ..Campaign::default()
     };
     let report = campaign.run(|_| ControlFlow::Continue(()));
     assert!(report.has_passed(), "{report}");

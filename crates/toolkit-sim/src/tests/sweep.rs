@@ -35,8 +35,8 @@ fn case_is_killed_at_its_step() {
 fn pattern_selects_cases_and_observer_ends_them() {
     let runs = |pattern: &str, flow: ControlFlow<()>| {
         let campaign = Campaign {
-            seeds: 0..0,
             cases: Cases::Matching(pattern.to_owned()),
+            ..Campaign::default()
         };
         campaign.run(|_| flow).runs()
     };
@@ -137,8 +137,8 @@ fn regression_cases_pass() {
         "restore-RejectsWrites/5/Pause-3-early",
     ] {
         let campaign = Campaign {
-            seeds: 0..0,
             cases: Cases::Matching(name.to_owned()),
+            ..Campaign::default()
         };
         let report = campaign.run(|_| ControlFlow::Continue(()));
         assert!(
@@ -164,8 +164,8 @@ fn faulty_follower_fails_no_proven_leader() {
 #[test]
 fn advice_cures_every_set_of_cut_links() {
     let campaign = Campaign {
-        seeds: 0..0,
         cases: Cases::Matching("links/*/acksall-shrunk-2".to_owned()),
+        ..Campaign::default()
     };
     let report = campaign.run(|_| ControlFlow::Continue(()));
     assert!(report.runs() == 64 && report.has_passed(), "{report}");
