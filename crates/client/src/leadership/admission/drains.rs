@@ -96,16 +96,20 @@ impl DrainRecord<'_> {
         self.save(plan)
     }
 
-    /// Records a drain of `broker` in the partition of a trial, and returns it. The trial has already
-    /// chosen the successors that it may elect.
-    pub(crate) fn begin_for_trial(
+    /// Records a drain of `broker` in the partitions of its trials, and returns it. The trials have
+    /// already chosen the successors that they may elect.
+    pub(crate) fn begin_for_trials(
         &mut self,
         broker: BrokerId,
-        name: &TopicPartition,
+        names: &[&TopicPartition],
         reason: DrainReason,
         cluster: &Cluster,
     ) -> Result<Plan, LeadershipError> {
-        let is_selected = |topic: &str, index| topic == &*name.topic && index == name.partition.0;
+        let is_selected = |topic: &str, index| {
+            names
+                .iter()
+                .any(|name| topic == &*name.topic && index == name.partition.0)
+        };
         let mut drain = drain_selected(cluster, &[broker].into(), &[].into(), None, is_selected)?;
         self.begin(&mut drain, reason, cluster)?;
         Ok(drain)

@@ -310,7 +310,7 @@ impl<C: Command> Examination<'_, C> {
             _ => DrainReason::Maintenance,
         };
         // If the file cannot be written, each take-back reports that.
-        let _ = self.record_second_trial(reason);
+        let _ = self.record_both_trials(reason);
 
         let mut take_backs = Vec::new();
         for trial in &self.trials {
@@ -347,15 +347,17 @@ impl<C: Command> Examination<'_, C> {
         Ok(Some(admission))
     }
 
-    /// Lets the next run find the second partition, if this one is killed between the take-backs.
-    fn record_second_trial(&mut self, reason: DrainReason) -> Result<(), LeadershipError> {
-        let [_, Trial { name, .. }] = &self.trials[..] else {
+    /// Lets the next run find both partitions, if this one is killed before it has taken them back.
+    /// That run moves only the leaders that the file lists, so one write must record both.
+    fn record_both_trials(&mut self, reason: DrainReason) -> Result<(), LeadershipError> {
+        let [first, second] = &self.trials[..] else {
             return Ok(());
         };
 
         let cluster = self.command.view().cluster.clone();
         if let Some(mut record) = self.command.drains() {
-            record.begin_for_trial(self.candidate.broker, name, reason, &cluster)?;
+            let names = [&first.name, &second.name];
+            record.begin_for_trials(self.candidate.broker, &names, reason, &cluster)?;
         }
         Ok(())
     }

@@ -148,7 +148,7 @@ fn record_order(
         partition.isr = vec![broker, successor];
     }
 
-    let drain = record.begin_for_trial(broker, name, reason, &cluster)?;
+    let drain = record.begin_for_trials(broker, &[name], reason, &cluster)?;
     match drain.moves() {
         [change] if change.target[0] == successor => Ok(Some(change.target.clone())),
         _ => Err(format!("broker {successor} cannot become its preferred leader").into()),
