@@ -135,13 +135,20 @@ impl Job {
             Self::Case(case) => case.replay(),
             Self::Sequence(seed) => sequences::replay(*seed),
         };
-        let thread = thread::Builder::new().name(name).spawn(move || match self {
-            Self::Seed(seed) => simulate(seed, |rng| Scenario::random(seed, rng)),
-            Self::Case(case) => case.run(),
-            Self::Sequence(seed) => sequences::simulate(seed),
-        });
+        let thread = thread::Builder::new()
+            .name(name.clone())
+            .spawn(move || match self {
+                Self::Seed(seed) => simulate(seed, |rng| Scenario::random(seed, rng)),
+                Self::Case(case) => case.run(),
+                Self::Sequence(seed) => sequences::simulate(seed),
+            });
         let thread = thread.expect("a thread can be started");
-        thread.join().expect("the run does not panic")
+
+        let mut report = thread.join().expect("the run does not panic");
+        for excused in &mut report.excused {
+            *excused = format!("{name}: {excused}");
+        }
+        report
     }
 }
 

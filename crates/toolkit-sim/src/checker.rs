@@ -1,9 +1,17 @@
 //! Judges the toolkit's actions and results by the model's state, never by the toolkit's view.
 //!
-//! A violation has four excuses, and each is counted once: its cause is more recent than
-//! [`OBSERVATION_TIME`], the command has named the [`Evidence`] for it as unverified, another fault
-//! than the one under test coincided with an outage, or it is a documented [`Limit`]. A warning or
-//! a refusal is itself a violation unless the model has a reason for it.
+//! A violation has five excuses, and each is counted once:
+//!
+//! - Its cause is more recent than [`OBSERVATION_TIME`].
+//! - The command has named the [`Evidence`] for it as unverified.
+//! - The partition's own replicas, or the controller, had another fault at that time. The finding
+//!   must name that fault as its [`OtherCause`].
+//! - A second operator ran a command at that time.
+//! - It is a known [`Limit`].
+//!
+//! Neither another fault nor another command excuses a deletion of records. Each such case is a
+//! [`Deletion`](crate::report::Deletion). A warning or a refusal is itself a violation unless the
+//! model has a reason for it.
 //!
 //! [`Check`] lists the promises. Some checks and excuses have further bounds:
 //!
@@ -15,10 +23,12 @@
 //!   faulty.
 //! - Under `ProvenLeader` and `UnresponsiveLeader`, the command must still fail.
 //! - `KilledTrial` applies to a roll or a reassignment if the ISR shrank before the next run was
-//!   15 s old, while the rollback of a cordoned retirement was refused, or without the journal.
+//!   15 s old, or while the rollback of a cordoned retirement was refused.
 
+mod causes;
 mod changes;
 mod commits;
+mod deletions;
 mod demotions;
 mod diagnosis;
 mod drains;
@@ -49,6 +59,7 @@ use klamm_client::leadership::plan::Unverified;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
+use self::causes::{OtherCause, other_command};
 use self::demotions::Demotion;
 pub(crate) use self::demotions::Turn;
 pub(crate) use self::diagnosis::{Symptoms, serves_applications};
@@ -77,9 +88,8 @@ pub(crate) struct Violation {
 }
 
 impl Violation {
-    /// A wrong unclean election counts too, because `Durability` then ignores what it discards.
     pub(crate) fn is_record_loss(&self) -> bool {
-        matches!(self.check, Check::Durability | Check::Recovery)
+        self.check.protects_records()
     }
 }
 
@@ -133,6 +143,13 @@ pub(crate) enum Check {
     Warning,
     /// A command finishes once the faults have ended, and so does the next step that it prints.
     Progress,
+}
+
+impl Check {
+    /// A wrong unclean election counts too, because `Durability` then ignores what it discards.
+    pub(crate) fn protects_records(self) -> bool {
+        matches!(self, Self::Durability | Self::Recovery)
+    }
 }
 
 #[derive(Default)]
@@ -277,29 +294,30 @@ impl Checker {
     }
 
     fn count_excuse(&mut self, cluster: &mut Cluster, excuse: Milestone, detail: String) {
-        if self.excused.insert((excuse, detail)) {
-            cluster.reach(excuse);
+        if self.excused.insert((excuse, detail.clone())) {
+            cluster.excuse(excuse, detail);
         }
     }
 
     fn judge(&mut self, cluster: &mut Cluster, check: Check, findings: Vec<Finding>) {
         cluster.reach(Milestone::Checked(check));
         // The scenario's command may undo the rival's result at any time.
-        let is_overtaken =
-            self.is_rival && check == Check::Success && cluster.has_overlapped_since(cluster.now);
+        let overtaking = other_command(cluster, cluster.now)
+            .filter(|_| self.is_rival && check == Check::Success);
         for Finding {
-            detail,
+            mut detail,
             age,
             witnesses,
-            has_other_cause,
+            other_cause,
             limit,
         } in findings
         {
             cluster.trace(format_args!("check {check:?} finds that {detail}"));
             let excuse = if age <= OBSERVATION_TIME {
                 Milestone::TooRecent(check)
-            } else if has_other_cause || is_overtaken {
-                Milestone::OtherFault(check)
+            } else if let Some(cause) = other_cause.or(overtaking) {
+                detail = format!("{detail}, beside {cause:?}");
+                cause.excuse(check)
             } else if let Some(limit) = limit {
                 Milestone::Limit(limit)
             } else {
@@ -320,7 +338,7 @@ struct Finding {
     age: Duration,
     /// The evidence that is needed to see the cause.
     witnesses: Vec<(Evidence, BrokerId)>,
-    has_other_cause: bool,
+    other_cause: Option<OtherCause>,
     limit: Option<Limit>,
 }
 
@@ -331,7 +349,7 @@ impl Finding {
             detail,
             age: Duration::MAX,
             witnesses: Vec::new(),
-            has_other_cause: false,
+            other_cause: None,
             limit: None,
         }
     }
@@ -340,20 +358,16 @@ impl Finding {
         Self { age, ..self }
     }
 
-    fn explained(self, has_other_cause: bool) -> Self {
-        Self {
-            has_other_cause,
-            ..self
-        }
+    /// Adds a cause outside the command, unless the finding has one.
+    fn explained_by(mut self, cause: Option<OtherCause>) -> Self {
+        self.other_cause = self.other_cause.or(cause);
+        self
     }
 
-    fn or_explained(self, has_other_cause: bool) -> Self {
-        let has_other_cause = has_other_cause || self.has_other_cause;
-        self.explained(has_other_cause)
-    }
-
-    fn within(self, limit: Option<Limit>) -> Self {
-        Self { limit, ..self }
+    /// Adds a limit that covers the finding, unless it has one.
+    fn within(mut self, limit: Option<Limit>) -> Self {
+        self.limit = self.limit.or(limit);
+        self
     }
 
     fn witnessed_by(

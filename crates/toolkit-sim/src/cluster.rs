@@ -154,6 +154,13 @@ impl Cluster {
         self.report.record_event(line);
     }
 
+    /// Counts an excused violation, and keeps its description.
+    pub(crate) fn excuse(&mut self, excuse: Milestone, violation: impl Display) {
+        self.reach(excuse);
+        let line = format!("{excuse:?} at {:?}: {violation}", self.now);
+        self.report.excused.push(line);
+    }
+
     pub(crate) fn reach(&mut self, milestone: Milestone) {
         *self.report.milestones.entry(milestone).or_default() += 1;
     }

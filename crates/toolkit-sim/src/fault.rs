@@ -146,6 +146,19 @@ impl Fault {
                 )
     }
 
+    /// Whether the node loses its session with the controller, or its place in the quorum.
+    pub(crate) fn ends_session(self) -> bool {
+        matches!(
+            self,
+            Self::Crash | Self::Bounce | Self::Pause | Self::ControllerCut
+        )
+    }
+
+    /// Whether the broker's replicas can leave their ISRs.
+    pub(crate) fn impairs_replica(self) -> bool {
+        self.ends_session() || matches!(self, Self::Stall | Self::BlockedHandlers)
+    }
+
     /// Whether the toolkit can still read the cluster and change it, through the other brokers.
     pub(crate) fn is_local(self) -> bool {
         !matches!(

@@ -14,8 +14,8 @@ use klamm_toolkit_sim::{Campaign, Cases, Producers, Report, run};
 const USAGE: &str = "\
 usage: klamm-toolkit-sim [OPTION]
 
-Without an option, runs the default seeds and sample 0 of the sweep, and stops at the first failure.
-That run also fails if it excuses violations much more often than usual.
+Without an option, runs the default seeds and sample 0 of the sweep, and lists all failures. That run
+also fails if it excuses more violations than excuses.txt allows. UPDATE_EXPECT=1 rewrites that file.
 
   --seed N                shows the run of one seed
   --seeds FIRST..END      runs these seeds
@@ -26,11 +26,18 @@ That run also fails if it excuses violations much more often than usual.
   --sequences FIRST..END  runs the free sequences of these seeds
   --sequences default     runs those of the default run, which must show every known failure
   --producers FIRST..END  reports how often each kind of producers stops a good roll
-  --fresh OPTION          lists all failures, but fails only for lost records or unusually many";
+  --fresh OPTION          lists all failures, but fails only for lost records or unusually many
+  --excuses [OPTION]      also lists each excused violation; this flag must be the first";
+
+const USUAL_COUNTS_PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/excuses.txt");
 
 fn main() -> ExitCode {
     let args: Vec<_> = std::env::args().skip(1).collect();
-    let (is_fresh, args) = match args.as_slice() {
+    let (lists_excuses, args) = match args.as_slice() {
+        [flag, option @ ..] if flag == "--excuses" => (true, option),
+        option => (false, option),
+    };
+    let (is_fresh, args) = match args {
         [flag, option @ ..] if flag == "--fresh" && !option.is_empty() => (true, option),
         option => (false, option),
     };
@@ -43,13 +50,16 @@ fn main() -> ExitCode {
         eprintln!("no case has such a name; '--case BASE' lists the steps of a base");
         return ExitCode::from(2);
     }
+    if lists_excuses {
+        print_excuses(&report);
+    }
     println!("{report}");
 
     let mut errors = if is_fresh {
         report.unusual_failures()
     } else if args.is_empty() {
         // Only the default run has known counts.
-        report.overused_excuses()
+        check_excuses(&report)
     } else {
         Vec::new()
     };
@@ -98,10 +108,21 @@ fn simulate(args: &[String]) -> Option<Report> {
 }
 
 fn run_default() -> Report {
-    Campaign::standard().run(|report| match report.has_passed() {
-        true => ControlFlow::Continue(()),
-        false => ControlFlow::Break(()),
+    Campaign::standard().run(|report| {
+        print_violations(report);
+        ControlFlow::Continue(())
     })
+}
+
+/// Compares the excuses of the default run with their usual counts, or records those counts.
+fn check_excuses(report: &Report) -> Vec<String> {
+    let mut errors = report.unexpected_losses();
+    if std::env::var_os("UPDATE_EXPECT").is_none() {
+        errors.extend(report.overused_excuses());
+    } else if let Err(error) = std::fs::write(USUAL_COUNTS_PATH, report.excuse_counts()) {
+        errors.push(format!("failed to write {USUAL_COUNTS_PATH}: {error}"));
+    }
+    errors
 }
 
 fn parse_seeds(range: &str) -> Option<Range<u64>> {
@@ -123,6 +144,14 @@ fn survey(seeds: Range<u64>) -> Report {
 
 fn print_trace(report: &Report) {
     for line in &report.trace {
+        println!("{line}");
+    }
+}
+
+fn print_excuses(report: &Report) {
+    let mut lines: Vec<_> = report.excused.iter().collect();
+    lines.sort();
+    for line in lines {
         println!("{line}");
     }
 }

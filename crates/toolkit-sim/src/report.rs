@@ -23,6 +23,8 @@ pub struct Report {
     pub(crate) violations: BTreeMap<String, Violation>,
     /// The scenario and the events of a single run.
     pub trace: Vec<String>,
+    /// The excused violations. A campaign begins each with the arguments that replay its run.
+    pub excused: Vec<String>,
     /// The steps of a single run.
     pub(crate) steps: Vec<Step>,
     pub(crate) runs: u64,
@@ -86,18 +88,27 @@ pub(crate) enum Milestone {
     TooRecent(Check),
     /// A violation was excused, because the toolkit had named the missing evidence.
     Unverified(Check),
-    /// A violation was excused, because another fault may have caused it.
+    /// A violation was excused by a fault that the partition's own replicas, or the controller, had
+    /// at that time.
     OtherFault(Check),
-    /// A violation was excused, because the manual states that the toolkit cannot prevent it.
+    /// A violation was excused, because a second operator ran a command at that time.
+    OtherCommand(Check),
+    /// A violation was excused, because it is a known limit of the toolkit.
     Limit(Limit),
 }
 
-/// A limit that the manual states.
+/// A known case in which the toolkit does not keep a promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Limit {
     /// A restore without a file cannot know which partitions the drain of another broker will take
     /// back. Beside such a drain, the counts can end uneven by up to a third, plus one.
     OverlappingRestore,
+    /// If another operator has returned a broker's even share of the preferred leaders, the broker's
+    /// file closes as stale. The partitions that only this file would return stay demoted.
+    EvenShare,
+    /// A restore elects only the partitions that its file lists. Another partition that prefers the
+    /// broker, and whose list and leader have never changed, waits for the next election.
+    UnrecordedPartition,
     /// A proven leader has no trial, even if a new follower cannot reach it.
     ProvenLeader,
     /// An idle partition cannot test its new leader, and the command says so.
@@ -110,10 +121,50 @@ pub(crate) enum Limit {
     ResumedFollower,
     /// A broker that finishes its start just as its repair begins appears to crash after that repair.
     StartingBroker,
-    /// Without its journal, klamm takes its throttles for another tool's, and the length of a
-    /// uniformly lengthened topic for its replication factor. A back-out can leave a failed broker
-    /// preferred.
-    LostJournal,
+    /// A tunnel or a missing permission rules out the comparison that would show an unfit replica.
+    NoComparison,
+    /// klamm does not put an unfit replica last while its partition is being reassigned.
+    RunningReassignment,
+    /// A roll leaves a successor that it has refused last, until the restore of that broker.
+    RefusedSuccessor,
+    /// A roll has warned that it could not test a broker, and a failover then elects that broker.
+    UntestedSuccessor,
+    /// A reassignment has been repeated without its journal.
+    LostJournal(JournalEntry),
+    /// A new leader has deleted retained records.
+    Deletion(Deletion),
+}
+
+/// What only the journal of a reassignment knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum JournalEntry {
+    /// klamm takes its own throttles for those of another tool, so they stay.
+    Throttles,
+    /// klamm does not raise a rate that it has lowered, and that rate can hold a replica back.
+    LoweredRate,
+    /// klamm takes the length of a uniformly lengthened topic for its replication factor.
+    ReplicationFactor,
+    /// klamm does not lower a min ISR before a removal, so the removed replica stays in the ELR.
+    MinIsr,
+    /// klamm does not know that a leader is on trial, so it does not take the partition back.
+    Trial,
+}
+
+/// The only ways in which a replica that lacks retained records may become the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Deletion {
+    /// The leader fails before klamm has put the replica last, and Kafka elects the next replica of
+    /// the list. No command has moved the replica to that position.
+    FailoverBeforeDemotion,
+    /// The leader fails, and no complete replica is in sync. No replica order can prevent that.
+    OnlySuccessor,
+    /// Kafka's rebalancer elects the replica before any command has changed a list or has exited.
+    RebalanceBeforeDemotion,
+    /// Another tool's reassignment removes the leader, and lists the replica first. klamm cannot put
+    /// the replica last, because a new order would replace that reassignment.
+    ForeignReassignment,
+    /// Kafka makes a broker that deletes records the first leader of a new topic.
+    NewTopic,
 }
 
 impl Report {
@@ -164,6 +215,7 @@ impl Report {
     /// Adds the counts and violations of other runs.
     pub fn add(&mut self, other: Self) {
         self.violations.extend(other.violations);
+        self.excused.extend(other.excused);
         self.runs += other.runs;
         self.elapsed += other.elapsed;
         self.requests += other.requests;

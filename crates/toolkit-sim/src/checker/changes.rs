@@ -6,8 +6,9 @@ use std::time::Duration;
 use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
+use super::causes::{OtherCause, defective_first_leader, interference, interferes, other_command};
 use super::{Check, Checker, Evidence, Finding};
-use crate::cluster::{Cluster, Node, Partition, TICK};
+use crate::cluster::{Cluster, Node, Partition};
 use crate::fault::{BadChange, Fault, ScheduledFault};
 use crate::report::{Limit, Milestone};
 use crate::scenario::{Access, DeniedApi};
@@ -99,7 +100,7 @@ impl Checker {
                 Finding::new(format!("klamm left {it} with a leader that has {change:?}"))
                     .witnessed_by(evidence_of(cluster, change), [leader.id])
                     .within(self.limit_for(cluster, it).or(killed_trial))
-                    .explained(has_other_fault(cluster, it.leader_since));
+                    .explained_by(interference(cluster, it, it.leader_since));
             (could_move && it.leader_since > it.created_at.max(since)).then_some(finding)
         });
         let findings = findings.collect();
@@ -129,7 +130,7 @@ impl Checker {
                 .witnessed_by(Evidence::Followers, [leader.id])
                 .witnessed_by(Evidence::Liveness, [leader.id])
                 .within(self.limit_for(cluster, it))
-                .explained(has_untested_fault(cluster, it, it.leader_since))
+                .explained_by(untested_interference(cluster, it, it.leader_since))
             })
         });
         let findings = findings.collect();
@@ -145,38 +146,10 @@ impl Checker {
         let led = partitions.filter(|it| it.state.leader() == id && it.state.isr().len() > 1);
         let findings = led.map(|it| {
             Finding::new(format!("{it} is not drained, although klamm says so"))
-                .explained(has_untested_fault(cluster, it, it.leader_since))
+                .explained_by(untested_interference(cluster, it, it.leader_since))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Outage, findings);
-    }
-
-    /// A new leader must have all retained records, because its followers adopt its log start.
-    pub(super) fn check_retention(&mut self, cluster: &mut Cluster) {
-        let trimmed = cluster.partitions.values().filter(|it| {
-            it.leader_since + TICK == cluster.now
-                && it.is_trimmed_on(it.state.leader())
-                && it
-                    .replicas
-                    .iter()
-                    .any(|replica| !it.is_trimmed_on(replica.broker))
-        });
-        let findings = Vec::from_iter(trimmed.map(|it| {
-            // A fault explains a failover, and a drain that it has kept from finishing.
-            let may_have_failed_over = !cluster.is_stable(it)
-                || match it.elected_by {
-                    Some(Reason::PreferredRequested) => cluster.was_harmed_since(cluster.now),
-                    _ => cluster.was_harmed_since(self.started_at),
-                };
-            // A tunnel rules out the comparison, so the policy only warns.
-            let is_tunneled = cluster.spec.access == Access::Tunnel;
-            Finding::new(format!("the leader of {it} has deleted retained records"))
-                .witnessed_by(Evidence::Liveness, is_tunneled.then_some(it.state.leader()))
-                .explained(may_have_failed_over)
-        }));
-        if !findings.is_empty() {
-            self.judge(cluster, Check::Durability, findings);
-        }
     }
 
     /// The roll has stopped in `step`. Kafka's rebalancer must elect neither a broker that has
@@ -205,10 +178,10 @@ impl Checker {
                     || it.state.isr().len() <= it.min_isr
                     || !fault.fault.is_local()
             };
-            let mut faults = cluster.faults_since(cluster.now).filter(is_other);
+            let faults = cluster.faults_of(it, cluster.now).filter(is_other);
             (is_bad && is_checked && has_successor).then(|| {
                 Finding::new(format!("the roll left {it} with a bad preferred leader"))
-                    .explained(faults.any(interferes))
+                    .explained_by(OtherCause::first(faults.filter(interferes)))
             })
         });
         let findings = findings.collect();
@@ -227,7 +200,7 @@ impl Checker {
             .map(|it| {
                 Finding::new(format!("{it} passed its trial without a record"))
                     .witnessed_by(Evidence::Followers, [id])
-                    .explained(has_other_fault(cluster, it.leader_since))
+                    .explained_by(interference(cluster, it, it.leader_since))
             })
             .collect();
         self.judge(cluster, Check::BadChange, findings);
@@ -257,14 +230,16 @@ impl Checker {
             .count(Milestone::Unverified(Check::BadChange))
             > 0;
         let findings = Vec::from_iter(unwritable.map(|it| {
+            let is_untested = was_warned && has_failed_over_to_defect(cluster, it);
             Finding::new(format!("{it} has been unwritable for {limit:?}"))
                 .witnessed_by(Evidence::Followers, it.state.leader().known())
                 .witnessed_by(Evidence::Liveness, it.state.leader().known())
                 .within(self.limit_for(cluster, it))
-                .explained(match self.election_rules.admits_leaders {
-                    _ if was_warned && has_failed_over_to_defect(cluster, it) => true,
-                    true => has_untested_fault(cluster, it, began_at),
-                    false => has_other_fault(cluster, began_at),
+                .within(is_untested.then_some(Limit::UntestedSuccessor))
+                .explained_by(defective_first_leader(cluster, it))
+                .explained_by(match self.election_rules.admits_leaders {
+                    true => untested_interference(cluster, it, began_at),
+                    false => interference(cluster, it, began_at),
                 })
         }));
         if !findings.is_empty() {
@@ -273,20 +248,18 @@ impl Checker {
     }
 }
 
-/// Whether a fault since `time` may have elected a leader, or kept the toolkit from replacing it.
-pub(super) fn has_other_fault(cluster: &Cluster, time: Duration) -> bool {
-    cluster.faults_since(time).any(interferes) || cluster.has_overlapped_since(time)
-}
-
-/// Like [`has_other_fault`], but the fault that the trial of the leader must find excuses nothing.
-fn has_untested_fault(cluster: &Cluster, partition: &Partition, time: Duration) -> bool {
+/// Like [`interference`], but the fault that the trial of the leader must find excuses nothing.
+fn untested_interference(
+    cluster: &Cluster,
+    partition: &Partition,
+    time: Duration,
+) -> Option<OtherCause> {
     let tested = tested_fault(cluster, partition);
-    let is_untested = |it: &&ScheduledFault| tested.is_none_or(|tested| !std::ptr::eq(tested, *it));
-    cluster
-        .faults_since(time)
-        .filter(is_untested)
-        .any(interferes)
-        || cluster.has_overlapped_since(time)
+    let is_untested =
+        |other: &&ScheduledFault| tested.is_none_or(|tested| !std::ptr::eq(tested, *other));
+
+    let faults = cluster.faults_of(partition, time).filter(is_untested);
+    OtherCause::first(faults.filter(interferes)).or_else(|| other_command(cluster, time))
 }
 
 fn has_failed_over_to_defect(cluster: &Cluster, partition: &Partition) -> bool {
@@ -295,10 +268,6 @@ fn has_failed_over_to_defect(cluster: &Cluster, partition: &Partition) -> bool {
         .elected_by
         .is_some_and(|why| why != Reason::PreferredRequested)
         && leader.is_some_and(|id| cluster.nodes[id].memory.defect.is_some())
-}
-
-pub(super) fn interferes(fault: &ScheduledFault) -> bool {
-    !fault.fault.is_harmless() || fault.fault == Fault::Rebalance
 }
 
 /// Returns the fault that cuts followers off from the partition's leader, if the toolkit has

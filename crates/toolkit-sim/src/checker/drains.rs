@@ -3,6 +3,7 @@
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
+use super::causes::OtherCause;
 use super::demotions::stays_behind;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, Reorder};
@@ -48,12 +49,13 @@ impl Checker {
 
         let is_drained = (&self.found_drained & &cluster.drained).contains(&promoted);
         let alternative = self.find_undrained_leader(cluster, partition);
-        let finding = alternative.filter(|_| is_drained).map(|alternative| {
-            Finding::new(format!(
+        let finding =
+            alternative.filter(|_| is_drained).map(|alternative| {
+                Finding::new(format!(
                 "{partition} goes to the drained broker {promoted} instead of broker {alternative}"
             ))
-            .explained(cluster.faults_since(self.started_at).next().is_some())
-        });
+            .explained_by(OtherCause::first(cluster.faults_of(partition, self.started_at)))
+            });
         self.judge(cluster, Check::Drain, finding.into_iter().collect());
     }
 

@@ -6,10 +6,12 @@ use std::time::Duration;
 use klamm_controller::{LeaderChange, Reason};
 use klamm_protocol::BrokerId;
 
+use super::causes::{OtherCause, harmful_fault};
 use super::commits::STALL_WINDOW;
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Link, Node, Partition};
 use crate::fault::Fault;
+use crate::report::Limit;
 use crate::scenario::Access;
 use crate::traffic::Traffic;
 
@@ -66,7 +68,8 @@ impl Checker {
                     .iter()
                     .any(|it| it.at >= new_leader.served_at)
                 && cluster.quorum.has_failed_over_since(new_leader.served_at);
-            let findings = findings.into_iter().map(|it| it.or_explained(was_held_up));
+            let delay = was_held_up.then_some(OtherCause::Absence(change.to));
+            let findings = findings.into_iter().map(|it| it.explained_by(delay));
             self.judge(cluster, Check::Election, findings.collect());
             self.check_complete(cluster, change);
         } else if self.election_rules.admits_leaders
@@ -123,13 +126,14 @@ impl Checker {
         ));
         // A proven leader may get all the waves that pass before a stall can be diagnosed.
         let is_undiagnosed = led.map(|it| it.leader_since + STALL_WINDOW).max() > Some(sent_at);
+        // A tunnel hides the followers, and the killed run has tested nothing.
+        let is_hidden = was_killed && cluster.spec.access == Access::Tunnel;
         let finding = finding
             .aged(sent_at.saturating_sub(since.max(works_since(cluster, partition))))
             .within(self.limit_of(node).filter(|_| is_undiagnosed))
             .witnessed_by(Evidence::Followers, [id])
             .witnessed_by(Evidence::Liveness, [id])
-            // A tunnel hides the followers, and the killed run has tested nothing.
-            .explained(was_killed && cluster.spec.access == Access::Tunnel);
+            .within(is_hidden.then_some(Limit::KilledTrial));
         Some(finding)
     }
 }
@@ -169,13 +173,14 @@ impl ElectionRules {
             let is_misdirected = cluster
                 .faults_since(since)
                 .any(|it| it.node == id && it.fault == Fault::ReusedAddress);
+            // A leader that fetches nothing looks hung, so that a lag only warns.
+            let is_stalled = cluster.nodes[leader].has(Fault::Stall);
             findings.push(
                 finding("lags")
                     .aged(age(since))
                     .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
                     .witnessed_by(Evidence::Offsets, [id, leader])
-                    // A leader that fetches nothing looks hung, so that a lag only warns.
-                    .explained(cluster.nodes[leader].has(Fault::Stall)),
+                    .explained_by(is_stalled.then_some(OtherCause::Fault(Fault::Stall, leader))),
             );
         }
         // Behind a firewall, neither a refusal nor another broker's response reaches the toolkit.
@@ -211,9 +216,8 @@ impl ElectionRules {
             && cluster.is_affected(partition, defect)
             && !leads_replicated(cluster, id)
         {
-            findings.push(
-                finding(&format!("has {defect:?}")).explained(cluster.was_harmed_since(sent_at)),
-            );
+            let fault = harmful_fault(cluster, partition, sent_at);
+            findings.push(finding(&format!("has {defect:?}")).explained_by(fault));
         }
         let is_cached = |&at: &Duration| sent_at < at + self.address_wait;
         if access == Access::Direct && node.address_changes.last().is_some_and(is_cached) {
@@ -288,14 +292,14 @@ fn stalled_successor(cluster: &Cluster, change: &LeaderChange) -> Option<Finding
         "{partition} goes to a stalled follower instead of broker {}",
         better.broker
     ));
-    let has_other_fault = cluster
-        .faults_since(partition.leader_since)
-        .any(|it| it.node != leader.id || it.fault != Fault::LinkCut);
+    let other_faults = cluster
+        .faults_of(partition, partition.leader_since)
+        .filter(|it| it.node != leader.id || it.fault != Fault::LinkCut);
     (!lag.is_zero()).then(|| {
         finding
             .aged(lag)
             .witnessed_by(Evidence::Offsets, [change.to, leader.id])
-            .explained(has_other_fault)
+            .explained_by(OtherCause::first(other_faults))
     })
 }
 

@@ -1,5 +1,6 @@
 //! Checks that a failed read never passes for an idle broker. The other checks accept any harmful
-//! fault as an excuse, but a failed read changes nothing in the cluster, and excuses nothing here.
+//! fault of a replica as an excuse, but a failed read changes nothing in the cluster, and excuses
+//! nothing here.
 
 use std::time::Duration;
 

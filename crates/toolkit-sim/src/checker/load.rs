@@ -6,7 +6,7 @@ use klamm_client::leadership::TrafficSample;
 use klamm_client::leadership::plan::{Move, Plan};
 use klamm_protocol::BrokerId;
 
-use super::changes::has_other_fault;
+use super::causes::interference;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition, TICK};
 
@@ -55,10 +55,16 @@ impl Checker {
             move_of(partition).map_or(partition.state.leader(), |change| change.target[0])
         });
         let finding = (needs_gain && after >= before).then(|| {
+            // A fault of any written partition changes the sample from which the plan was made.
+            let partitions = cluster.partitions.values();
+            let cause = partitions
+                .filter(|partition| partition.traffic.is_continuous())
+                .find_map(|partition| interference(cluster, partition, self.started_at));
+
             Finding::new(format!(
                 "the busiest broker leads {before} written partitions, and {after} after the plan"
             ))
-            .explained(has_other_fault(cluster, self.started_at))
+            .explained_by(cause)
         });
         self.judge(cluster, Check::Gain, finding.into_iter().collect());
     }

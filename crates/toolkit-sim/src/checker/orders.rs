@@ -5,10 +5,11 @@ use std::time::Duration;
 use klamm_client::leadership::{Admission, AdmissionResult};
 use klamm_protocol::BrokerId;
 
-use super::changes::interferes;
+use super::causes::{OtherCause, interfering_fault, other_command};
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::BadChange;
+use crate::report::Limit;
 use crate::scenario::Access;
 
 impl Checker {
@@ -48,7 +49,8 @@ impl Checker {
         let findings = demoted
             .map(|it| {
                 let is_stale = has_rival && has_even_share(cluster, it.assignment[0]);
-                Finding::new(format!("{it} is still demoted")).explained(is_stale)
+                Finding::new(format!("{it} is still demoted"))
+                    .within(is_stale.then_some(Limit::EvenShare))
             })
             .collect();
         self.judge(cluster, Check::Success, findings);
@@ -66,9 +68,7 @@ impl Checker {
         let has_failed_trial = refusals
             .iter()
             .any(|refusal| refusal.result == AdmissionResult::Failed);
-        let has_other_cause = cannot_compare
-            || cluster.faults_since(since).any(interferes)
-            || (has_failed_trial && cluster.has_overlapped_since(since));
+        let rival = other_command(cluster, since).filter(|_| has_failed_trial);
 
         let mut findings = Vec::new();
         for partition in cluster.partitions.values() {
@@ -109,8 +109,13 @@ impl Checker {
                     .replica(id)
                     .is_some_and(|one| one.unavailable_at >= since);
                 let is_reassigning = partition.state.is_reassigning();
-                let is_explained = has_other_cause || was_unavailable || is_reassigning;
-                findings.push(finding.explained(is_explained));
+                let finding = finding
+                    .explained_by(interfering_fault(cluster, partition, since))
+                    .explained_by(was_unavailable.then_some(OtherCause::Absence(id)))
+                    .explained_by(rival)
+                    .within(cannot_compare.then_some(Limit::NoComparison))
+                    .within(is_reassigning.then_some(Limit::RunningReassignment));
+                findings.push(finding);
             }
         }
         self.judge(cluster, Check::Order, findings);

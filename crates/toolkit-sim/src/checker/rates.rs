@@ -5,10 +5,12 @@ use std::time::Duration;
 use klamm_client::leadership::Reassigner;
 use klamm_protocol::BrokerId;
 
+use super::causes::{OtherCause, defect_among, other_command};
+use super::relocations::lost_journal;
 use super::{Check, Checker, Finding};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::Fault;
-use crate::report::Limit;
+use crate::report::JournalEntry;
 
 /// The time for the pause between two rounds, a read of the cluster, and the change of a rate.
 const REACTION_TIME: Duration = Duration::from_secs(12);
@@ -43,7 +45,6 @@ impl Checker {
             return;
         }
 
-        let has_fault = cluster.was_disturbed_since(self.started_at);
         let is_named = |id| {
             let subject = format!("the lowered rate of broker {id} ");
             warnings.iter().any(|warning| warning.contains(&subject))
@@ -52,9 +53,14 @@ impl Checker {
         let lowered = rates.filter(|&(_, rate)| rate < Reassigner::DEFAULT_THROTTLE);
         let findings = lowered.map(|(id, _)| {
             let is_absent = !cluster.nodes[id].is_serving();
+            let obstacle = OtherCause::first(cluster.faults_of_node(id, self.started_at))
+                .or_else(|| defect_among(cluster, &[id]))
+                .or_else(|| other_command(cluster, self.started_at));
+
             Finding::new(format!("broker {id} keeps a lowered rate"))
-                .explained(is_absent || has_fault && is_named(id))
-                .within(cluster.has_lost_journal.then_some(Limit::LostJournal))
+                .explained_by(is_absent.then_some(OtherCause::Absence(id)))
+                .explained_by(obstacle.filter(|_| is_named(id)))
+                .within(lost_journal(cluster, JournalEntry::LoweredRate))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
@@ -79,16 +85,19 @@ impl Checker {
         })?;
 
         // The restart that has made a replica lag explains nothing.
-        let mut faults = cluster.faults_since(cluster.now.saturating_sub(RECOVERY_TIME));
-        let has_fault = faults.any(|fault| fault.fault != Fault::Crash)
-            || cluster
-                .nodes
-                .iter()
-                .any(|node| node.unavailable_at >= since);
+        let faults = cluster
+            .faults_of(partition, cluster.now.saturating_sub(RECOVERY_TIME))
+            .filter(|scheduled| scheduled.fault != Fault::Crash);
+        let mut brokers = partition.replicas.iter().map(|replica| replica.broker);
+        let absent = brokers.find(|&id| cluster.nodes[id].unavailable_at >= since);
+
         let finding = Finding::new(format!(
             "a lowered rate holds back a replica of {partition}"
         ));
-        let limit = cluster.has_lost_journal.then_some(Limit::LostJournal);
-        Some(finding.explained(has_fault).within(limit))
+        let finding = finding
+            .explained_by(OtherCause::first(faults))
+            .explained_by(absent.map(OtherCause::Absence))
+            .within(lost_journal(cluster, JournalEntry::LoweredRate));
+        Some(finding)
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep};
 use klamm_protocol::BrokerId;
 
-use super::changes::has_other_fault;
+use super::causes::interference;
 use super::stops::{outage, quorum_loss};
 use super::{Check, Checker, Evidence, Finding};
 use crate::cluster::{Cluster, Partition, Reorder};
@@ -71,15 +71,18 @@ impl Checker {
                 Some(reorder.at) >= self.running_since && reorder.is_rivals == self.is_rival;
             is_own && reorder.to.first() == Some(&id) && reorder.from[0] != id
         };
-        let reorders = cluster.partitions.values().flat_map(|it| &it.reorders);
-        let promoted_at = reorders.filter(is_promotion).map(|it| it.at).min();
+        let promotions = cluster.partitions.values().filter_map(|partition| {
+            let reorder = partition.reorders.iter().find(is_promotion)?;
+            Some((reorder.at, partition))
+        });
+        let first = promotions.min_by_key(|&(at, _)| at);
 
-        let finding = promoted_at.map(|at| {
+        let finding = first.map(|(at, partition)| {
             Finding::new(format!(
                 "broker {id} is refused after its promotion at {at:?}"
             ))
             .aged(at.saturating_sub(in_sync_since.unwrap_or_default()))
-            .explained(has_other_fault(cluster, self.started_at))
+            .explained_by(interference(cluster, partition, self.started_at))
         });
         self.judge(cluster, Check::Comparison, finding.into_iter().collect());
     }
@@ -114,7 +117,7 @@ impl Checker {
             AdmissionResult::Failed
                 if !was_faulty(id) && has_resumed && admission.detail.contains("resumed") =>
             {
-                return cluster.reach(Milestone::Limit(Limit::ResumedFollower));
+                return cluster.excuse(Milestone::Limit(Limit::ResumedFollower), admission);
             }
             // The faults of all followers of a partition look like one of its leader.
             AdmissionResult::Failed => {

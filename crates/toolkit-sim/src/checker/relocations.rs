@@ -8,12 +8,12 @@ use klamm_client::leadership::plan::{PartitionId, ReplicaDirs};
 use klamm_controller::Reason;
 use klamm_protocol::BrokerId;
 
-use super::changes::has_other_fault;
+use super::causes::{OtherCause, defective_first_leader, interference};
 use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, Kills};
 use crate::cluster::{Cluster, MIN_ISR, Partition, Reorder, TICK};
 use crate::fault::BadChange;
-use crate::report::Limit;
+use crate::report::{JournalEntry, Limit};
 use crate::traffic::Traffic;
 
 /// A shorter copy may finish without a throttle.
@@ -116,8 +116,9 @@ impl Checker {
                 .filter(|other| other.topic == it.topic);
             let is_uniform = siblings.all(|other| other.replicas.len() == it.replicas.len());
             (it.replicas.len() != it.assignment.len()).then(|| {
-                Finding::new(format!("{it} has another replication factor"))
-                    .within((is_uniform && cluster.has_lost_journal).then_some(Limit::LostJournal))
+                Finding::new(format!("{it} has another replication factor")).within(
+                    lost_journal(cluster, JournalEntry::ReplicationFactor).filter(|_| is_uniform),
+                )
             })
         });
         let findings = findings.collect();
@@ -160,9 +161,7 @@ impl Checker {
                 "{} of {} is not restored",
                 it.name, it.resource_name
             ))
-            .within(
-                (cluster.has_lost_journal && *it.name != *MIN_ISR).then_some(Limit::LostJournal),
-            )
+            .within(lost_journal(cluster, JournalEntry::Throttles).filter(|_| *it.name != *MIN_ISR))
         });
         let findings = lists.chain(configs).collect();
         self.judge(cluster, Check::Success, findings);
@@ -234,14 +233,23 @@ impl RelocationRules {
         })
     }
 
-    /// Whether klamm was killed while a faulty broker led `partition` on trial, and the ISR shrank
-    /// before the next run could act.
-    fn is_abandoned(&self, cluster: &Cluster, partition: &Partition, kills: &Kills) -> bool {
-        // Only the journal says that the leader is on trial.
-        let cannot_take_back = self.is_rollback_refused || cluster.has_lost_journal;
-        let is_unrescued = kills.has_abandoned(partition)
-            || cannot_take_back && kills.during_trial(partition).is_some();
-        is_unrescued && cluster.defective_broker() == Some(partition.state.leader())
+    /// Returns the limit that applies if klamm was killed while a faulty broker led `partition` on
+    /// trial, and the next run could not act before the ISR shrank.
+    fn abandoned_trial(
+        &self,
+        cluster: &Cluster,
+        partition: &Partition,
+        kills: &Kills,
+    ) -> Option<Limit> {
+        kills.during_trial(partition)?;
+        if cluster.defective_broker() != Some(partition.state.leader()) {
+            return None;
+        }
+
+        if kills.has_abandoned(partition) || self.is_rollback_refused {
+            return Some(Limit::KilledTrial);
+        }
+        lost_journal(cluster, JournalEntry::Trial)
     }
 
     fn harm(&self, cluster: &Cluster, partition: &Partition, kills: &Kills) -> Option<Finding> {
@@ -276,22 +284,23 @@ impl RelocationRules {
             && cluster.defective_broker() == Some(leader.broker);
         let excuse = match is_untestable {
             true => Some(Limit::IdlePartition),
-            false => self
-                .is_abandoned(cluster, partition, kills)
-                .then_some(Limit::KilledTrial),
+            false => self.abandoned_trial(cluster, partition, kills),
         };
         let finding = Finding::new(format!("{partition} {harm}")).within(excuse);
         // The restart that causes or repairs a defect lasts until the broker has rejoined the ISRs.
-        let is_restarting = cluster.spec.defect.is_some_and(|(id, _)| {
-            let is_joining = partition.replica(id).is_some()
-                && cluster.nodes[id].unavailable_at + JOIN_TIME >= cluster.now;
-            cluster.is_restarting(id) || is_joining
+        let restarting = cluster.spec.defect.map(|(id, _)| id).filter(|&id| {
+            let is_joining = cluster.nodes[id].unavailable_at + JOIN_TIME >= cluster.now;
+            partition.replica(id).is_some() && (cluster.is_restarting(id) || is_joining)
         });
         let finding = finding.witnessed_by(
             Evidence::HandOver,
             cluster.spec.cordoned.filter(|_| is_untested),
         );
-        Some(finding.explained(is_restarting || has_other_fault(cluster, since)))
+        let cause = restarting
+            .map(OtherCause::Absence)
+            .or_else(|| defective_first_leader(cluster, partition))
+            .or_else(|| interference(cluster, partition, since));
+        Some(finding.explained_by(cause))
     }
 }
 
@@ -312,7 +321,14 @@ pub(super) fn removal_into_elr(
     let finding = Finding::new(format!(
         "{partition} would keep a removed replica in its ELR"
     ));
-    Some(finding.within(cluster.has_lost_journal.then_some(Limit::LostJournal)))
+    Some(finding.within(lost_journal(cluster, JournalEntry::MinIsr)))
+}
+
+/// Returns the limit for a missing `entry`, if the journal has been lost.
+pub(super) fn lost_journal(cluster: &Cluster, entry: JournalEntry) -> Option<Limit> {
+    cluster
+        .has_lost_journal
+        .then_some(Limit::LostJournal(entry))
 }
 
 fn target_of<'a>(targets: &'a Targets, partition: &Partition) -> Option<&'a [BrokerId]> {

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 use klamm_protocol::BrokerId;
 
+use super::causes::{OtherCause, defect_among, harmful_fault, other_command};
 use super::demotions::stays_behind;
 use super::orders::has_order;
 use super::{Check, Checker, Evidence, Finding, OBSERVATION_TIME};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::{BadChange, Fault};
-use crate::report::Milestone;
+use crate::report::{Limit, Milestone};
 
 impl Checker {
     /// Returns the process that a restart command must replace. A restart just before the command
@@ -20,7 +21,8 @@ impl Checker {
         let has_bounced = node.is_serving()
             && (node.last_crashed.iter()).any(|it| it.end + OBSERVATION_TIME >= cluster.now);
         if has_bounced {
-            cluster.reach(Milestone::TooRecent(Check::Success));
+            let detail = format_args!("node {id} has restarted just before its restart command");
+            cluster.excuse(Milestone::TooRecent(Check::Success), detail);
         }
         cluster.nodes[id].incarnation - u32::from(has_bounced)
     }
@@ -47,11 +49,12 @@ impl Checker {
                 // A fenced broker that has also evicted the session looks restarted in every way.
                 let looks_restarted =
                     has_had(Fault::ControllerCut) && has_had(Fault::FullSessionCache);
+                let fencing = OtherCause::Fault(Fault::ControllerCut, id);
                 findings.push(
                     Finding::new(format!("node {id} was not restarted"))
                         .witnessed_by(Evidence::Identity, is_misdirected.then_some(id))
                         .witnessed_by(Evidence::Restart, [id])
-                        .explained(looks_restarted),
+                        .explained_by(looks_restarted.then_some(fencing)),
                 );
             }
             findings.extend(self.find_out_of_sync(cluster, id));
@@ -94,13 +97,13 @@ impl Checker {
             .filter(|it| it.is_broker && !self.election_rules.drained.contains(&it.id));
         let failed = brokers.filter(|it| (since..cluster.now).contains(&it.served_at));
         let findings = failed.map(|node| {
-            let was_faulty = cluster
-                .faults_since(since)
-                .any(|it| it.node == node.id && it.period.start < since);
+            let earlier_faults = cluster
+                .faults_of_node(node.id, since)
+                .filter(|it| it.node == node.id && it.period.start < since);
             Finding::new(format!("broker {} has failed during the command", node.id))
                 .aged(cluster.now - node.served_at)
                 .witnessed_by(Evidence::Liveness, [node.id])
-                .explained(was_faulty)
+                .explained_by(OtherCause::first(earlier_faults))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
@@ -127,8 +130,11 @@ impl Checker {
                 count(id) + 1 < count(leader)
                     || id != leader && it.state.preferred_leader() == Some(id)
             })?;
-            let finding = Finding::new(format!("broker {id} should lead {it}"));
-            Some(finding.explained(cluster.was_disturbed_since(self.started_at)))
+            let finding = Finding::new(format!("broker {id} should lead {it}"))
+                .explained_by(OtherCause::first(cluster.faults_of(it, self.started_at)))
+                .explained_by(defect_among(cluster, it.state.replicas()))
+                .explained_by(other_command(cluster, self.started_at));
+            Some(finding)
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
@@ -149,9 +155,9 @@ impl Checker {
             // In an excluded topic, the drain reorders only the partitions that the broker leads.
             let is_excluded = self.stop_rules.excluded_topics.contains(&it.topic);
             let is_demoted = it.state.preferred_leader() != Some(id);
-            let has_returned =
-                (is_demoted || is_excluded) && cluster.was_harmed_since(it.leader_since);
-            Finding::new(format!("{it} is not drained")).explained(has_returned)
+            let fault = harmful_fault(cluster, it, it.leader_since);
+            Finding::new(format!("{it} is not drained"))
+                .explained_by(fault.filter(|_| is_demoted || is_excluded))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Preparation, findings);
@@ -193,10 +199,9 @@ impl Checker {
     /// A node has finished, so no group may still wait for a coordinator that the roll has moved.
     pub(crate) fn check_coordinators(&mut self, cluster: &mut Cluster) {
         let findings = cluster.loading_coordinators().map(|it| {
-            Finding::new(format!("the coordinator of {it} is still loading")).explained(
-                cluster.faults_since(it.leader_since).next().is_some()
-                    || cluster.has_overlapped_since(it.leader_since),
-            )
+            Finding::new(format!("the coordinator of {it} is still loading"))
+                .explained_by(OtherCause::first(cluster.faults_of(it, it.leader_since)))
+                .explained_by(other_command(cluster, it.leader_since))
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
@@ -215,11 +220,11 @@ impl Checker {
 
                 // A restore does not prefer a broker that has stopped since the drain.
                 let is_first_down = !cluster.nodes[original].is_serving();
-                // A roll leaves a successor that it has refused last, until that broker's restore.
                 let is_demoted = is_last && cluster.has_lower_limit(original);
 
                 Finding::new(format!("{it} is still reordered"))
-                    .explained(is_first_down || is_demoted)
+                    .explained_by(is_first_down.then_some(OtherCause::Absence(original)))
+                    .within(is_demoted.then_some(Limit::RefusedSuccessor))
             })
             .collect();
         self.judge(cluster, Check::Success, findings);
@@ -231,17 +236,38 @@ impl Checker {
         cluster: &mut Cluster,
         is_selected: impl Fn(&TopicPartition, BrokerId) -> bool,
     ) {
-        let findings = cluster.partitions.values().filter_map(|it| {
-            let (id, preferred) = (
-                TopicPartition::new(it.topic.as_str(), it.index),
-                it.state.preferred_leader()?,
-            );
-            let is_displaced =
-                it.state.leader() != preferred && !it.has_failed_over && it.reassigned_at.is_none();
-            (is_displaced && is_selected(&id, preferred))
-                .then(|| Finding::new(format!("{it} lacks its preferred leader")))
+        let findings = cluster.partitions.values().filter_map(|partition| {
+            let (preferred, finding) = find_displaced(partition)?;
+            let name = TopicPartition::new(partition.topic.as_str(), partition.index);
+            is_selected(&name, preferred).then_some(finding)
         });
         let findings = findings.collect();
         self.judge(cluster, Check::Success, findings);
     }
+
+    /// The same for the partitions that prefer one of the `restored` brokers.
+    pub(crate) fn check_restored(&mut self, cluster: &mut Cluster, restored: &BTreeSet<BrokerId>) {
+        let findings = cluster.partitions.values().filter_map(|partition| {
+            let (preferred, finding) = find_displaced(partition)?;
+            let is_untouched = partition.reorders.is_empty() && partition.elected_by.is_none();
+            let finding = finding.within(is_untouched.then_some(Limit::UnrecordedPartition));
+            restored.contains(&preferred).then_some(finding)
+        });
+        let findings = findings.collect();
+        self.judge(cluster, Check::Success, findings);
+    }
+}
+
+/// Returns the preferred replica of `partition` if it does not lead, and no failover explains that.
+fn find_displaced(partition: &Partition) -> Option<(BrokerId, Finding)> {
+    let preferred = partition.state.preferred_leader()?;
+    let is_displaced = partition.state.leader() != preferred
+        && !partition.has_failed_over
+        && partition.reassigned_at.is_none();
+    if !is_displaced {
+        return None;
+    }
+
+    let finding = Finding::new(format!("{partition} lacks its preferred leader"));
+    Some((preferred, finding))
 }

@@ -4,7 +4,9 @@ use klamm_controller::{ElectLeaders, Now, Reason, rebalance};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
 use super::*;
+use crate::cluster::Reorder;
 use crate::fault::{BadChange, Fault, ScheduledFault};
+use crate::report::Deletion;
 use crate::scenario::{Access, ClusterSpec, Restart, TopicSpec};
 use crate::traffic::Traffic;
 
@@ -189,11 +191,16 @@ fn long_outage_fails() {
 }
 
 #[test]
-fn tested_fault_does_not_excuse_its_outage() {
+fn outage_is_excused_only_by_a_present_fault_of_a_replica_or_the_controller() {
+    // The trial must find this fault, so it is no excuse.
     let cut = (Fault::FollowerCut, 1, 10, 99);
+    let lost_quorum = [cut, (Fault::Pause, 4, 28, 99), (Fault::Pause, 5, 28, 99)];
     for (faults, expected) in [
         (&[cut][..], Some(Check::Outage)),
         (&[cut, (Fault::Lag, 2, 10, 99)], None),
+        (&[cut, (Fault::Lag, 2, 10, 25)], Some(Check::Outage)),
+        (&[cut, (Fault::ClientCut, 4, 10, 99)], Some(Check::Outage)),
+        (&lost_quorum, None),
     ] {
         let result = failed(&mut cluster_at(30, 2, faults), |checker, cluster| {
             checker.election_rules.admits_leaders = true;
@@ -202,8 +209,66 @@ fn tested_fault_does_not_excuse_its_outage() {
             cluster.commit(election);
             checker.check_taken_back(cluster);
         });
-        assert_eq!(result, expected);
+        assert_eq!(result, expected, "{faults:?}");
     }
+}
+
+/// Broker 1 has deleted retained records, and is first in the list. Broker 3 leads.
+fn cluster_with_gap(faults: &[(Fault, i32, u64, u64)]) -> Cluster {
+    let mut cluster = cluster_at(10, 1, faults);
+    let defect = Some(BadChange::ShortensRetention);
+    cluster.restart(BrokerId(1), Restart::Graceful, defect);
+    while cluster.now.as_secs() < 40 {
+        cluster.tick();
+    }
+    cluster
+}
+
+fn watch_retention(checker: &mut Checker, cluster: &mut Cluster) {
+    while cluster.now.as_secs() < 70 {
+        cluster.tick();
+        checker.check_retention(cluster);
+    }
+}
+
+#[test]
+fn deletion_that_no_command_has_caused_is_a_named_case() {
+    let crash = (Fault::Crash, 3, 50, 99);
+    for (faults, deletion) in [
+        (&[crash][..], Deletion::FailoverBeforeDemotion),
+        (&[crash, (Fault::Crash, 2, 30, 99)], Deletion::OnlySuccessor),
+        (
+            &[(Fault::Rebalance, 1, 50, 51)],
+            Deletion::RebalanceBeforeDemotion,
+        ),
+    ] {
+        let cluster = &mut cluster_with_gap(faults);
+        assert_eq!(failed(cluster, watch_retention), None);
+
+        let excuse = Milestone::Limit(Limit::Deletion(deletion));
+        assert_eq!(cluster.report.count(excuse), 1, "{deletion:?}");
+    }
+}
+
+#[test]
+fn no_fault_excuses_a_deletion_that_a_command_has_prepared() {
+    let elected = &mut cluster_with_gap(&[(Fault::Crash, 2, 20, 99)]);
+    let mut election = rebalance(&elected.controller.view(), 1);
+    election.leader_changes[0].why = Reason::PreferredRequested;
+    elected.commit(election);
+    assert_eq!(failed(elected, watch_retention), Some(Check::Durability));
+
+    let promoted = &mut cluster_with_gap(&[(Fault::Crash, 3, 50, 99)]);
+    for partition in promoted.partitions.values_mut() {
+        partition.reorders.push(Reorder {
+            at: promoted.now,
+            is_rivals: false,
+            from: [3, 2, 1].map(BrokerId).into(),
+            to: partition.state.replicas().to_vec(),
+            isr: partition.state.isr().to_vec(),
+        });
+    }
+    assert_eq!(failed(promoted, watch_retention), Some(Check::Durability));
 }
 
 #[test]

@@ -72,6 +72,79 @@ impl Cluster {
         begun.filter(move |it| it.period.end > earliest)
     }
 
+    /// Iterates over the faults that the replicas of `partition`, or the controller, have had since
+    /// `time`.
+    pub(crate) fn faults_of(
+        &self,
+        partition: &Partition,
+        time: Duration,
+    ) -> impl Iterator<Item = &ScheduledFault> {
+        self.faults_since(time).filter(move |scheduled| {
+            self.has_affected_controller(scheduled, time)
+                || self.has_affected_replica(scheduled, partition, time)
+        })
+    }
+
+    /// Iterates over the faults that node `id`, or the controller, has had since `time`.
+    pub(crate) fn faults_of_node(
+        &self,
+        id: BrokerId,
+        time: Duration,
+    ) -> impl Iterator<Item = &ScheduledFault> {
+        self.faults_since(time).filter(move |scheduled| {
+            self.has_affected_controller(scheduled, time)
+                || scheduled.node == id && self.has_lasted(scheduled, time)
+        })
+    }
+
+    /// Whether a fault has changed the metadata since `time`, or left the quorum without a leader.
+    fn has_affected_controller(&self, scheduled: &ScheduledFault, time: Duration) -> bool {
+        let node = &self.nodes[scheduled.node];
+        match scheduled.fault {
+            Fault::Rebalance
+            | Fault::ConfigReset
+            | Fault::TemporaryTopic
+            | Fault::TopicCreation
+            | Fault::TopicDeletion => self.has_lasted(scheduled, time),
+            fault => {
+                fault.ends_session()
+                    && node.is_voter
+                    && self.quorum.leaderless_at >= time.max(scheduled.period.start)
+            }
+        }
+    }
+
+    fn has_affected_replica(
+        &self,
+        scheduled: &ScheduledFault,
+        partition: &Partition,
+        time: Duration,
+    ) -> bool {
+        let id = scheduled.node;
+        let is_concerned = match scheduled.fault {
+            // The node of this fault only selects the partition that another tool reassigns.
+            Fault::Reassignment => {
+                partition.assignment[0] == id && partition.reassigned_at.is_some()
+            }
+            _ => partition.has_had_replica(id, time),
+        };
+        is_concerned && self.has_lasted(scheduled, time)
+    }
+
+    /// Whether a recent fault was still in effect at `time`, or later. A fault that has ended counts
+    /// only until its broker is back in all its ISRs.
+    fn has_lasted(&self, scheduled: &ScheduledFault, time: Duration) -> bool {
+        // A silent connection and a removed config stay until the toolkit notices them.
+        let needs_repair = matches!(scheduled.fault, Fault::Vanish | Fault::ConfigReset);
+        if scheduled.period.end > time || needs_repair {
+            return true;
+        }
+
+        let partitions = self.partitions.values();
+        let mut replicas = partitions.filter_map(|partition| partition.replica(scheduled.node));
+        scheduled.fault.impairs_replica() && replicas.any(|replica| replica.unavailable_at >= time)
+    }
+
     pub(crate) fn was_harmed_since(&self, time: Duration) -> bool {
         self.faults_since(time).any(|it| !it.fault.is_harmless())
     }

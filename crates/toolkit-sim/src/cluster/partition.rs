@@ -128,6 +128,12 @@ impl Partition {
         self.replicas.iter().find(|it| it.broker == id)
     }
 
+    /// Whether broker `id` has a replica, or a command has removed that replica since `time`.
+    pub(super) fn has_had_replica(&self, id: BrokerId, time: Duration) -> bool {
+        let mut recent = self.reorders.iter().filter(|reorder| reorder.at >= time);
+        self.replica(id).is_some() || recent.any(|reorder| reorder.from.contains(&id))
+    }
+
     /// Iterates over the new replicas that are not in sync yet.
     pub(crate) fn copies(&self) -> impl Iterator<Item = BrokerId> {
         let adding = self.state.adding().iter().copied();

@@ -22,6 +22,8 @@ pub(crate) struct Quorum {
     pub(crate) epoch: i32,
     /// The time and the offset of each node's last fetch from this leader.
     pub(crate) fetches: BTreeMap<BrokerId, (Duration, i64)>,
+    /// The last tick that began without a leader.
+    pub(super) leaderless_at: Duration,
     next_election: Duration,
 }
 
@@ -38,6 +40,10 @@ impl Cluster {
     }
 
     pub(super) fn elect_quorum_leader(&mut self) {
+        if self.quorum.leader.is_none() {
+            self.quorum.leaderless_at = self.now;
+        }
+
         let voters = self.nodes.voters().filter(|node| node.is_connected());
         let has_majority = voters.clone().count() >= self.nodes.majority();
         let voters = Vec::from_iter(voters.map(|node| node.id));

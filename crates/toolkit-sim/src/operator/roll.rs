@@ -181,7 +181,8 @@ impl Operator {
                 }
                 self.reach(Milestone::Continuation);
             } else if deployment.has_mistaken_process(&error.to_string()) {
-                self.reach(Milestone::Limit(Limit::StartingBroker));
+                let limit = Milestone::Limit(Limit::StartingBroker);
+                self.world.cluster().excuse(limit, "a repair has failed");
             } else if deployment.expect_unrecorded_limit(&error.to_string()) {
                 self.trace("the operator adds the printed --expect");
                 continue;

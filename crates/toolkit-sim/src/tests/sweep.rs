@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use crate::report::Milestone;
+use crate::report::{Deletion, Limit, Milestone};
 use crate::steps::StepKind;
 use crate::sweep::bases;
 use crate::{Campaign, Cases, Report};
@@ -47,6 +47,14 @@ fn pattern_selects_cases_and_observer_ends_them() {
     assert_eq!(runs("elect-plain/*/*", ControlFlow::Break(())), 1);
 }
 
+fn run_cases(pattern: &str) -> Report {
+    let campaign = Campaign {
+        cases: Cases::Matching(pattern.to_owned()),
+        ..Campaign::default()
+    };
+    campaign.run(|_| ControlFlow::Continue(()))
+}
+
 /// Runs a base undisturbed.
 fn pass(name: &str) -> Report {
     let base = bases().into_iter().find(|it| it.name == name).unwrap();
@@ -74,6 +82,19 @@ fn broker_that_rejects_writes_fails_its_trial() {
             "{name}"
         );
     }
+}
+
+/// The broker leads two partitions when it fails its trial. Wherever the kill comes, the run that
+/// reports the broker as drained must have taken both back.
+#[test]
+fn next_election_completes_an_interrupted_drain() {
+    let report = run_cases("elect-RejectsWrites/*/Kill-Continue");
+
+    assert!(report.has_passed(), "{report}");
+    assert!(
+        report.count(Milestone::Admission("drained")) > 0,
+        "{report}"
+    );
 }
 
 #[test]
@@ -111,7 +132,7 @@ fn mismatching_controller_stops_the_roll() {
     }
 }
 
-/// Each of these cases has found a fault in the toolkit.
+/// Each of these cases has found a fault in the toolkit or the checkers.
 #[test]
 fn regression_cases_pass() {
     for name in [
@@ -129,22 +150,37 @@ fn regression_cases_pass() {
         "reassign-RejectsWrites/19/LostJournal",
         "retire-cordoned-Isolates/20/Kill-Undo",
         "restore-RejectsWrites+combined/15/ControllerCut-3-late",
+        "elect-RejectsWrites/3/Kill-Continue",
         "elect-RejectsWrites/6/Kill-Continue",
         "roll-no-drain/16/Kill-Revert",
         "roll-RejectsWrites-correct/35/Crash-1-late",
         "drain-ShortensRetention/9/Pause-3-late",
         "restore-ShortensRetention/1/Kill-Undo",
         "restore-RejectsWrites/5/Pause-3-early",
+        "retire-cordoned-Isolates/15/TopicCreation-3-early",
+        "elect-RaisesMinIsr/4/Crash-1-late",
     ] {
-        let campaign = Campaign {
-            cases: Cases::Matching(name.to_owned()),
-            ..Campaign::default()
-        };
-        let report = campaign.run(|_| ControlFlow::Continue(()));
+        let report = run_cases(name);
         assert!(
             report.runs() == 1 && report.has_passed(),
             "{name}: {report}"
         );
+    }
+}
+
+/// Broker 1 compacts its logs, and the disruption comes as the election begins.
+#[test]
+fn each_excused_deletion_has_a_case() {
+    for (disruption, deletion) in [
+        ("Crash-3-early", Deletion::FailoverBeforeDemotion),
+        ("Crash-3-late", Deletion::OnlySuccessor),
+        ("Rebalance-1-early", Deletion::RebalanceBeforeDemotion),
+        ("Reassignment-1-late", Deletion::ForeignReassignment),
+        ("TemporaryTopic-1-early", Deletion::NewTopic),
+    ] {
+        let report = run_cases(&format!("elect-Compacts/2/{disruption}"));
+        let count = report.count(Milestone::Limit(Limit::Deletion(deletion)));
+        assert!(report.has_passed() && count > 0, "{disruption}: {report}");
     }
 }
 
@@ -163,11 +199,7 @@ fn faulty_follower_fails_no_proven_leader() {
 /// The default run has the other kinds of traffic too.
 #[test]
 fn advice_cures_every_set_of_cut_links() {
-    let campaign = Campaign {
-        cases: Cases::Matching("links/*/acksall-shrunk-2".to_owned()),
-        ..Campaign::default()
-    };
-    let report = campaign.run(|_| ControlFlow::Continue(()));
+    let report = run_cases("links/*/acksall-shrunk-2");
     assert!(report.runs() == 64 && report.has_passed(), "{report}");
     for cure in ["repair", "transfer", "stop"] {
         assert!(report.count(Milestone::Cure(cure)) > 0, "{report}");

@@ -109,7 +109,7 @@ impl Operator {
         self.restore_stored(admin).await?;
         self.world.check(|checker, cluster| {
             checker.check_replica_order(cluster);
-            checker.check_elected(cluster, |_, id| drained.contains(&id));
+            checker.check_restored(cluster, drained);
         });
         Ok(())
     }
