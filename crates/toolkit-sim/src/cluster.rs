@@ -151,7 +151,7 @@ impl Cluster {
 
     pub(crate) fn trace(&mut self, event: impl Display) {
         let line = format!("{:7.1} {event}", self.now.as_secs_f64());
-        self.report.record_event(line);
+        self.report.trace.push(line);
     }
 
     /// Counts an excused violation, and keeps its description.

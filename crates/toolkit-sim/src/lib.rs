@@ -11,6 +11,7 @@
 //! | `network`, `apis` | Connect the toolkit to the model, and serve its requests |
 //! | `operator` | Runs, kills and repeats the commands |
 //! | `checker` | Judges every stop, election and result by the model's state |
+//! | `digest` | Hashes the requests, the saved files and the events |
 //! | `excuses` | Bounds how often the default run may excuse a violation |
 //! | `fresh` | Decides whether the failures of fresh seeds show a regression |
 //! | `survey` | Measures how often intermittent producers stop a good roll |
@@ -19,6 +20,7 @@ mod apis;
 mod campaign;
 mod checker;
 mod cluster;
+mod digest;
 mod excuses;
 mod fault;
 mod fresh;
@@ -65,7 +67,7 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     cluster.triggered.clone_from(&scenario.triggered);
     cluster.report.trace = vec![format!("{scenario:?}")];
     let is_listing = scenario.fatal_step == Some(usize::MAX);
-    let world = World::new(cluster);
+    let world = World::new(cluster).with_scratch(directory.path());
     let operator = Operator::new(world.clone(), scenario, directory.path().join("plan.json"));
     paused_runtime().block_on(async {
         tokio::select! {
@@ -77,6 +79,10 @@ fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     world.check(|checker, cluster| {
         let mut report = std::mem::take(&mut cluster.report);
         (report.runs, report.elapsed) = (1, cluster.now);
+        // The first line describes the scenario, and changes whenever its type gets a new field.
+        report
+            .digest
+            .add_events(directory.path(), &report.trace[1..]);
         if let Some(violation) = checker.take_violation() {
             report
                 .violations

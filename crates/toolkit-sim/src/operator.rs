@@ -14,6 +14,7 @@ mod responder;
 mod retire;
 mod rival;
 mod roll;
+mod simultaneous;
 mod unclean;
 
 use std::cell::{Cell, RefCell};
@@ -127,13 +128,16 @@ impl Operator {
             Command::DrainAndRestore => self.drain_and_restore().await,
             Command::DrainOnce => self.require("drain", self.drain_once().await),
             Command::Elect(spec) => self.elect(spec).await,
-            Command::BalanceAndRestore => self.balance_and_restore().await,
+            Command::BalanceAndRestore | Command::ApplyAndRestore => {
+                self.balance_and_restore().await
+            }
             Command::Check { waits } => self.check_all(waits).await,
             Command::Diagnose => self.diagnose().await,
             Command::Respond => self.respond().await,
             Command::Reassign(placement) => self.reassign(placement).await,
             Command::Pair(tasks) => Box::pin(self.run_pair(tasks)).await,
-            Command::Hooks => Box::pin(self.run_hooks()).await,
+            Command::SimultaneousDrains => Box::pin(self.drain_simultaneously()).await,
+            Command::Hooks { defect } => Box::pin(self.run_hooks(defect)).await,
             Command::Hosts => Box::pin(self.run_hosts()).await,
             Command::Recover { to } => self.recover(to).await,
             Command::Unclean { recovers, forced } => {
@@ -256,7 +260,7 @@ impl Operator {
                 self.world.check(Checker::check_orders);
             }
             self.world.checker().running_since = None;
-            self.world.steps().exit();
+            self.world.end_process();
             if let Some(exit) = exit {
                 match &exit {
                     Ok(()) => self.trace("klamm succeeds"),

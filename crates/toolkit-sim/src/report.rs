@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
 use crate::checker::{Check, Violation};
+use crate::digest::Digest;
 use crate::fault::{BadChange, Boundary, CommandFailure, Fault};
 use crate::scenario::{Access, Damage, DeniedApi, Mistake, Restart};
 use crate::steps::Step;
@@ -38,9 +38,7 @@ pub struct Report {
     /// The seeds of the free sequences that show each known failure.
     pub(crate) known_failures: BTreeMap<&'static str, BTreeSet<u64>>,
     response_bytes: usize,
-    /// A hash of all requests, responses and events, with their times. It does not depend on the
-    /// order of the runs.
-    digest: u64,
+    pub(crate) digest: Digest,
 }
 
 /// An event that the runs count, to show what they have covered.
@@ -194,18 +192,7 @@ impl Report {
     ) {
         self.requests += 1;
         self.response_bytes += response.len();
-        self.add_to_digest((now, node, request, response));
-    }
-
-    pub(crate) fn record_event(&mut self, line: String) {
-        self.add_to_digest((self.trace.len(), &line));
-        self.trace.push(line);
-    }
-
-    fn add_to_digest(&mut self, value: impl Hash) {
-        let mut hasher = DefaultHasher::new();
-        value.hash(&mut hasher);
-        self.digest = self.digest.wrapping_add(hasher.finish());
+        self.digest.add_request((now, node, request, response));
     }
 
     pub(crate) fn count(&self, milestone: Milestone) -> u64 {
@@ -220,7 +207,7 @@ impl Report {
         self.elapsed += other.elapsed;
         self.requests += other.requests;
         self.response_bytes += other.response_bytes;
-        self.digest = self.digest.wrapping_add(other.digest);
+        self.digest.add(&other.digest);
         for (name, seeds) in other.known_failures {
             self.known_failures.entry(name).or_default().extend(seeds);
         }
@@ -254,7 +241,7 @@ impl fmt::Display for Report {
         write!(
             f,
             "{failed} of {runs} runs failed; {seconds} simulated seconds, {requests} requests, \
-             {response_bytes} response bytes, digest {digest:016x}"
+             {response_bytes} response bytes\ndigest: {digest}"
         )
     }
 }

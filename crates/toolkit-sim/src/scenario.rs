@@ -246,6 +246,8 @@ pub(crate) enum Command {
     #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
     DrainOnce,
     BalanceAndRestore,
+    /// The same with `apply`, of a balance that was saved before any broker had a defect.
+    ApplyAndRestore,
     Elect(ElectSpec),
     Check {
         /// `--wait`.
@@ -259,10 +261,14 @@ pub(crate) enum Command {
     /// Two operators, who share no file, each run one command. The first one is about the
     /// scenario's first node, and the second about its last.
     Pair([Task; 2]),
-    /// The shutdown hooks of the scenario's nodes drain them at the same time, each with its own
-    /// file. Their start-up hooks then restore them, in a random order or together.
-    #[cfg_attr(not(test), expect(dead_code, reason = "only tests run it"))]
-    Hooks,
+    /// The scenario's nodes get lasting drains at the same time, each with its own file. They are
+    /// then restored, in a random order or together.
+    SimultaneousDrains,
+    /// The scenario's nodes restart at the same time, each between the shipped hooks.
+    Hooks {
+        /// The first node starts with it, and its restore must refuse that node until the repair.
+        defect: Option<BadChange>,
+    },
     /// Three hosts, each with its own files, follow the scenario's agenda.
     Hosts,
     /// The scenario's node is lost.

@@ -62,13 +62,14 @@ pub(crate) fn simulate(seed: u64) -> Report {
     let mut cluster = Cluster::boot(script.cluster.clone(), Vec::new(), rng);
     cluster.report.trace = script.describe();
     let model = SharedModel::new(&cluster);
-    let world = World::new(cluster);
+    let world = World::new(cluster).with_scratch(directory.path());
     let has_ended = play(&script, &world, &model, directory.path());
 
     let mut cluster = world.cluster();
     let mut report = std::mem::take(&mut cluster.report);
     report.runs = 1;
     report.elapsed = cluster.now;
+    report.digest.add_events(directory.path(), &report.trace);
 
     let mut violations = Vec::new();
     for failure in model.lock().take_failures() {

@@ -18,7 +18,12 @@
 //! An `early` disruption begins 1.3 s before the step, so klamm must see it. A `late` one begins in
 //! the last 0.1 s, after klamm's checks.
 //!
-//! Except for rolls, each base also has five variants, such as `drain+old`: `old` (Kafka 3.5),
+//! The bases `apply*` execute a saved balance, and `hooks*` restart brokers between the shipped hooks.
+//! Their only disruption is a kill. In `hosts-DAMAGE` and `simultaneous-drains`, several hosts with
+//! separate files run commands, without a disruption.
+//!
+//! Except for those and for rolls, each base also has five variants,
+//! such as `drain+old`: `old` (Kafka 3.5),
 //! `proxies`, `large`, `combined` and `short-backoff`.
 //!
 //! The bases `unread-COMMAND` admit a broker that rejects producers, and `unread-COMMAND-healthy` a

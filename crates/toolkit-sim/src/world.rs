@@ -1,6 +1,7 @@
 //! The state that the tasks of a run share, and their clock.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
@@ -25,6 +26,8 @@ pub(crate) struct World {
     steps: Arc<Mutex<Steps>>,
     /// Judges the requests of a free sequence, instead of the checker.
     pub(crate) witness: Option<Witness>,
+    /// The directory that has the files of all hosts, if they count in the digest.
+    scratch: Option<Arc<Path>>,
 }
 
 impl World {
@@ -34,6 +37,14 @@ impl World {
             checker: Arc::default(),
             steps: Arc::default(),
             witness: None,
+            scratch: None,
+        }
+    }
+
+    pub(crate) fn with_scratch(self, directory: &Path) -> Self {
+        Self {
+            scratch: Some(directory.into()),
+            ..self
         }
     }
 
@@ -44,6 +55,7 @@ impl World {
             checker: Arc::default(),
             steps: Arc::default(),
             witness: None,
+            scratch: self.scratch.clone(),
         };
         rival.checker().is_rival = true;
         rival
@@ -117,6 +129,16 @@ impl World {
             self.steps().take(&self.cluster(), kind, node);
         }
         is_running
+    }
+
+    /// Notes that the klamm process has exited or was killed, and the files that it has left.
+    pub(crate) fn end_process(&self) {
+        self.steps().exit();
+
+        if let Some(scratch) = &self.scratch {
+            let cluster = &mut *self.cluster();
+            cluster.report.digest.add_files(scratch, cluster.now);
+        }
     }
 
     fn survives_save(&self) -> bool {

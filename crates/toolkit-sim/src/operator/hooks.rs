@@ -1,114 +1,91 @@
-//! The shutdown and start-up hooks of several brokers, which share only the cluster.
+//! The shipped shutdown and start-up hooks, on hosts that share only the cluster.
 
-use std::collections::BTreeSet;
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
-use std::time::Duration;
+use klamm_client::{Admin, BrokerId};
 
-use klamm_client::BrokerId;
-use tokio::time::sleep;
-
-use super::Operator;
-use crate::checker::Check;
-use crate::cluster::{Cluster, Partition};
-use crate::scenario::{Command, Scenario};
-
-/// The hooks start within this many milliseconds of each other.
-const MAX_OFFSET_MS: u64 = 600;
+use super::simultaneous::join_all;
+use super::{Exit, Operator};
+use crate::checker::{Check, Checker, ElectionRules};
+use crate::cluster::Cluster;
+use crate::fault::BadChange;
+use crate::scenario::Restart;
 
 impl Operator {
-    pub(super) async fn run_hooks(&self) {
-        let drained = &self.scenario.nodes;
-        let mut hooks: Vec<_> = drained.iter().map(|&id| self.hook_of(id)).collect();
-        self.world.cluster().begin_overlap();
-
-        join_all(hooks.iter().map(Self::drain_in_hook)).await;
-        let preferred = count(&self.world.cluster(), drained, |partition| {
-            drained.contains(&partition.state.replicas()[0])
-        });
-        self.trace(format_args!("still preferred: {preferred}"));
-
-        self.world.cluster().rng.shuffle(&mut hooks);
-        let is_together = self.world.cluster().rng.bool();
-        for group in hooks.chunks(if is_together { hooks.len() } else { 1 }) {
-            join_all(group.iter().map(Self::restore_in_hook)).await;
+    /// Restarts the scenario's nodes at the same time. The first one starts with the `defect`.
+    pub(super) async fn run_hooks(&self, defect: Option<BadChange>) {
+        if self.scenario.fatal_step.is_some() {
+            self.world.steps().watch(self.hook_file());
         }
-        let changed = count(&self.world.cluster(), drained, |partition| {
-            partition.state.replicas()[0] != partition.assignment[0]
-        });
-        self.trace(format_args!("other preferred leader: {changed}"));
 
-        self.world.cluster().end_overlap();
-        for hook in &hooks {
-            hook.world
-                .check(|checker, cluster| checker.end_command(cluster));
-            if let Some(violation) = hook.world.checker().take_violation() {
-                self.world.checker().record(violation);
-            }
-        }
-    }
+        let nodes = &self.scenario.nodes;
+        let first = *nodes.first().expect("a node is selected");
+        let others: Vec<_> = nodes.iter().skip(1).map(|&id| self.host_of(id)).collect();
 
-    fn hook_of(&self, broker: BrokerId) -> Self {
-        let scenario = Scenario {
-            command: Command::DrainAndRestore,
-            nodes: [broker].into(),
-            ..self.scenario.clone()
-        };
-        let plan_file = self.plan_file.with_file_name(format!("hook-{broker}.json"));
-        Self::new(self.world.for_rival(), scenario, plan_file)
-    }
+        let restarts = others
+            .iter()
+            .zip(nodes.iter().skip(1))
+            .map(|(host, &broker)| host.restart_with_hooks(broker, None));
+        tokio::join!(biased; self.restart_with_hooks(first, defect), join_all(restarts));
+        self.adopt_violations(&others);
 
-    /// A drain may fail beside another one, but only if it has left its broker preferred.
-    async fn drain_in_hook(&self) {
-        self.wait_for_turn().await;
-        let exit = self.drain_once().await;
-
-        let brokers = &self.scenario.nodes;
         self.world.check(|checker, cluster| {
-            let is_left = |partition: &Partition| {
-                let state = &partition.state;
-                brokers.contains(&state.leader()) || brokers.contains(&state.replicas()[0])
-            };
-            let is_founded = exit.is_ok() || cluster.partitions.values().any(is_left);
-            let detail = format_args!("the drain of {brokers:?} has failed: {exit:?}");
-            checker.require(cluster, Check::Progress, is_founded, detail);
+            checker.check_replica_order(cluster);
+            checker.check_elected(cluster, |_, id| nodes.contains(&id));
         });
     }
 
-    async fn restore_in_hook(&self) {
-        self.wait_for_turn().await;
-        let exit = self.restore_once().await;
-        self.require("restore", exit);
-    }
+    async fn restart_with_hooks(&self, broker: BrokerId, defect: Option<BadChange>) {
+        // A handover tests no broker, because Kafka's own shutdown would not either.
+        self.world.checker().election_rules = ElectionRules {
+            drained: [broker].into(),
+            ..Default::default()
+        };
+        let hand_over = async |admin: &Admin| self.hand_over(admin, broker).await;
+        let exit = self.execute("drain --deadline", hand_over).await;
+        self.require("drain --deadline", exit);
+        self.world.check(Checker::end_command);
 
-    async fn wait_for_turn(&self) {
-        let offset = self.world.cluster().rng.u64(0..MAX_OFFSET_MS);
-        sleep(Duration::from_millis(offset)).await;
-    }
-}
+        self.restart_host(broker, defect).await;
 
-/// Counts the partitions that satisfy `counts`, except those whose replicas are all `drained`.
-fn count(
-    cluster: &Cluster,
-    drained: &BTreeSet<BrokerId>,
-    counts: impl Fn(&Partition) -> bool,
-) -> usize {
-    let has_other_replica =
-        |partition: &&Partition| partition.assignment.iter().any(|id| !drained.contains(id));
-    let partitions = cluster.partitions.values().filter(has_other_replica);
-    partitions.filter(|partition| counts(partition)).count()
-}
-
-async fn join_all(futures: impl Iterator<Item: Future<Output = ()>>) {
-    let mut running: Vec<Pin<Box<_>>> = futures.map(Box::pin).collect();
-    poll_fn(|context| {
-        running.retain_mut(|future| future.as_mut().poll(context).is_pending());
-        if running.is_empty() {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
+        self.set_election_rules([].into());
+        let restore = async |admin: &Admin| self.hand_back(admin).await;
+        let mut exit = self.execute("restore", &restore).await;
+        if defect.is_some() {
+            self.world.check(|checker, cluster| {
+                let detail = format_args!("the restore has accepted broker {broker}");
+                checker.require(cluster, Check::BadChange, exit.is_err(), detail);
+            });
+            self.heal().await;
+            exit = self.execute("restore", &restore).await;
         }
-    })
-    .await;
+        self.require("restore", exit);
+        self.world.check(Checker::end_command);
+    }
+
+    async fn hand_over(&self, admin: &Admin, broker: BrokerId) -> Exit {
+        self.drain_hook(admin, broker).await?.into_result()?;
+        Ok(())
+    }
+
+    /// The restore unit starts only if the drain unit has left its file.
+    async fn hand_back(&self, admin: &Admin) -> Exit {
+        if self.hook_file().exists() {
+            self.restore_hook(admin).await?.into_result()?;
+        }
+        Ok(())
+    }
+
+    /// Stops a broker, and waits until its new process has started.
+    async fn restart_host(&self, broker: BrokerId, defect: Option<BadChange>) {
+        if let Some(defect) = defect {
+            self.world.cluster().spec.defect = Some((broker, defect));
+        }
+
+        let old = self.world.cluster().nodes[broker].incarnation;
+        self.world
+            .cluster()
+            .restart(broker, Restart::Graceful, defect);
+
+        let has_started = |cluster: &Cluster| cluster.nodes[broker].incarnation > old;
+        self.world.wait_until(has_started).await;
+    }
 }

@@ -6,13 +6,16 @@ mod restore;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_client::leadership::plan::{Move, PartitionId};
-use klamm_client::leadership::{Execution, PlanFailure, PlanReport, PlanRequest, TransferRequest};
+use klamm_client::leadership::plan::{BalanceOptions, Move, PartitionId, plan_balance};
+use klamm_client::leadership::{
+    Execution, PlanFailure, PlanFile, PlanReport, PlanRequest, TransferRequest, read_view,
+};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
 use super::{Exit, Operator};
 use crate::checker::{Checker, ElectionRules};
+use crate::scenario::Command;
 
 impl Operator {
     /// The way back from an unfinished restore is to drain again.
@@ -117,13 +120,30 @@ impl Operator {
     }
 
     async fn balance(&self, admin: &Admin) -> Exit {
-        self.conclude(self.balance_command(admin, Some(&self.plan_file)).await?)?;
+        if matches!(self.scenario.command, Command::ApplyAndRestore) {
+            self.apply_saved_balance(admin).await?;
+        } else {
+            self.conclude(self.balance_command(admin, Some(&self.plan_file)).await?)?;
+        }
 
         match self.scenario.sample {
             Some(_) => self.world.check(Checker::trace_load),
             None => self.world.check(Checker::check_balanced),
         }
         Ok(())
+    }
+
+    /// `apply FILE`. The first run creates that file without a comparison, so it has the balance from
+    /// before any broker had a defect.
+    async fn apply_saved_balance(&self, admin: &Admin) -> Exit {
+        if !self.plan_file.exists() {
+            let view = read_view(admin, Default::default()).await?.for_moves();
+            let balance = plan_balance(&view.cluster, None, &BalanceOptions::default())?;
+            PlanFile::open(&self.plan_file)?.save(&balance.plan)?;
+        }
+
+        let request = PlanRequest::Apply(self.plan_file.clone());
+        self.conclude(self.run_plan(admin, request, self.plan_options()).await?)
     }
 
     /// A drain or a recovery needs to leave the other topics out.

@@ -155,7 +155,7 @@ impl Player {
             _ = killed => None,
             exit = Box::pin(invocation.run(&world, &self.model, id)) => Some(exit),
         };
-        world.steps().exit();
+        world.end_process();
         self.processes.borrow_mut().remove(&id);
 
         let mut cluster = self.world.cluster();

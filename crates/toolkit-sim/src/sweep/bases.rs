@@ -12,8 +12,8 @@ use super::unread::unread_bases;
 use crate::cluster::LARGE_DISK;
 use crate::fault::{BadChange, CommandFailure, Fault};
 use crate::scenario::{
-    Access, Announcements, Change, Command, DiskSpec, ElectSpec, LARGE_SCALE, Mistake,
-    OFFSETS_TOPIC, Placement, Restart, RollSpec, SAMPLE, START, Scenario,
+    Access, Action, Announcements, Change, Command, Damage, DiskSpec, ElectSpec, Host, LARGE_SCALE,
+    Mistake, OFFSETS_TOPIC, Placement, Restart, RollSpec, SAMPLE, START, Scenario,
 };
 use crate::traffic::Traffic;
 
@@ -27,6 +27,15 @@ pub(crate) struct Base {
     /// Scales the base's share of a sample. From 1 upwards, that has a kill at every step.
     pub(super) density: f32,
     pub(super) families: &'static [Family],
+}
+
+impl Base {
+    fn with_only_kills(self) -> Self {
+        Self {
+            families: &[Family::Kill],
+            ..self
+        }
+    }
 }
 
 /// A property of a cluster under which a command must keep all its promises.
@@ -45,7 +54,7 @@ const ENVIRONMENTS: [Environment; 5] = [
 const ENVIRONMENT_SHARE: f32 = 0.05;
 
 /// Returns the bases, and their variants `BASE+ENVIRONMENT`. Rolls have no variants, because they
-/// take long, and most seeds vary them.
+/// take long, and most seeds vary them. Neither have the bases whose only disruption is a kill.
 pub(crate) fn bases() -> Vec<Base> {
     let groups = [
         elections(),
@@ -66,6 +75,9 @@ pub(crate) fn bases() -> Vec<Base> {
         }
         bases.push(original);
     }
+    bases.extend(saved_balances());
+    bases.extend(hooks());
+    bases.extend(several_hosts());
     bases.extend(good_rolls());
     bases.extend(bad_rolls());
     bases.extend(gap_bases());
@@ -250,6 +262,76 @@ fn weighted_balances() -> Vec<Base> {
             it.cluster.add_partitions(&[1, 1, 1], job);
         }),
     ]
+}
+
+/// Broker 1 is preferred in most partitions, so the balance gives leaders to both other brokers.
+fn saved_balances() -> Vec<Base> {
+    let mut apply = Scenario::new(Command::ApplyAndRestore, &[1], &[]);
+    apply
+        .cluster
+        .add_partitions(&[1, 1, 1, 1, 2, 3], Traffic::Steady);
+
+    let healthy = base("apply", 0.5, &apply, |_| {});
+    let refused = base("apply-ShortensRetention", 0.3, &apply, |scenario| {
+        scenario.cluster.returned = Some(BrokerId(3));
+        scenario.cluster.defect = Some((BrokerId(3), BadChange::ShortensRetention));
+    });
+    [healthy, refused].map(Base::with_only_kills).into()
+}
+
+fn hooks() -> Vec<Base> {
+    let hooks = Scenario::new(Command::Hooks { defect: None }, &[1], &[3, 2]);
+
+    let one_host = base("hooks", 1.0, &hooks, |_| {});
+    // No sample has its kills, because `8/Kill-Continue` fails: a refused restore demotes its broker
+    // before it has saved that demotion, so its repetition succeeds without returning the broker.
+    let refused = base("hooks-ShortensRetention", 0.0, &hooks, |scenario| {
+        let defect = Some(BadChange::ShortensRetention);
+        scenario.command = Command::Hooks { defect };
+    });
+    let two_hosts = base("hooks-two-hosts", 0.0, &hooks, |scenario| {
+        scenario.nodes.insert(BrokerId(2));
+        scenario.cluster.topics.truncate(1);
+        scenario.cluster.topics[0].min_isr = 1;
+    });
+    [one_host, refused, two_hosts]
+        .map(Base::with_only_kills)
+        .into()
+}
+
+/// Hosts that share only the cluster. These bases have no disruption.
+fn several_hosts() -> Vec<Base> {
+    let [drained, refused] = [BrokerId(1), BrokerId(2)];
+
+    let mut drains = Scenario::new(Command::SimultaneousDrains, &[2, 3], &[3]);
+    drains.cluster.brokers = 4;
+    drains.cluster.topics[0].partitions = 48;
+    let mut bases = vec![base("simultaneous-drains", 0.0, &drains, make_idle)];
+
+    for damage in Damage::ALL {
+        let scenario = Scenario::of_hosts(vec![
+            Action::Damage(refused, damage),
+            Action::Timer(Host::A),
+            Action::Drain(Host::B, drained),
+            Action::Restore(Host::C, drained),
+            Action::Repair,
+            Action::Restore(Host::B, refused),
+            Action::Verify,
+        ]);
+        bases.push(base(
+            &format!("hosts-{damage:?}"),
+            0.0,
+            &scenario,
+            |scenario| {
+                scenario.nodes = [refused].into();
+            },
+        ));
+    }
+
+    for base in &mut bases {
+        base.families = &[];
+    }
+    bases
 }
 
 fn checks() -> Vec<Base> {

@@ -111,7 +111,9 @@ fn ways_back(base: &Scenario) -> &'static [Reaction] {
         Command::Roll(roll) if roll.is_external || roll.change.is_some() => &[],
         Command::Roll(roll) if roll.drain => &[Reaction::Undo, Reaction::Revert],
         Command::Roll(_) => &[Reaction::Revert],
-        Command::DrainAndRestore | Command::BalanceAndRestore => &[Reaction::Undo],
+        Command::DrainAndRestore | Command::BalanceAndRestore | Command::ApplyAndRestore => {
+            &[Reaction::Undo]
+        }
         Command::Reassign(_) => &[Reaction::Undo, Reaction::Revert],
         _ => &[],
     }

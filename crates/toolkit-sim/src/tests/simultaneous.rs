@@ -10,8 +10,8 @@ use crate::{Report, simulate};
 
 const PARTITIONS: i32 = 240;
 
-fn hooks(brokers: i32, drained: &[i32]) -> Scenario {
-    let mut scenario = Scenario::new(Command::Hooks, drained, &[3]);
+fn drains(brokers: i32, drained: &[i32]) -> Scenario {
+    let mut scenario = Scenario::new(Command::SimultaneousDrains, drained, &[3]);
     scenario.cluster.brokers = brokers;
     scenario.cluster.topics[0].partitions = PARTITIONS;
     scenario.cluster.topics[0].traffic = Traffic::Idle;
@@ -34,7 +34,7 @@ fn simultaneous_drains_and_restores_converge() {
     for (brokers, drained) in [(4, &[2, 3][..]), (6, &[1, 2, 4])] {
         let (mut preferred, mut changed) = (0, 0);
         for seed in 0..seeds {
-            let report = simulate(seed, |_| hooks(brokers, drained));
+            let report = simulate(seed, |_| drains(brokers, drained));
             assert!(report.has_passed(), "{}\n{report}", report.trace.join("\n"));
             preferred += count(&report, "still preferred:");
             changed += count(&report, "other preferred leader:");
@@ -49,7 +49,7 @@ fn simultaneous_drains_and_restores_converge() {
 
 #[test]
 fn simultaneous_drains_keep_an_unfit_replica_last() {
-    let mut scenario = hooks(5, &[1, 3]);
+    let mut scenario = drains(5, &[1, 3]);
     scenario.cluster.topics[0].partitions = 20;
     scenario.cluster.topics[0].traffic = Traffic::Steady;
     scenario.cluster.returned = Some(BrokerId(2));
