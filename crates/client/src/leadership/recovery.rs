@@ -25,6 +25,7 @@ pub use groups::GroupsBeyondEnd;
 pub(crate) use isr::wait_for_min_isrs;
 
 use self::fenced::{FencedBrokers, MinIsrs};
+use super::admission::Terms;
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
 use super::read::view::find_starting;
@@ -295,7 +296,7 @@ impl<'a> Recovery<'a> {
         });
         let waves = (options.batch_size, options.pause);
         let gate = Gate::new(health, None);
-        run_waves(self, &pending, waves, gate, notify).await
+        run_waves(self, &pending, waves, gate, &Terms::default(), notify).await
     }
 
     /// Each partition's plan and outcome.

@@ -218,7 +218,7 @@ impl Plan {
     pub fn add_moves(&mut self, mut moves: Vec<Move>) {
         let added: BTreeSet<_> = moves.iter().map(Move::id).collect();
         self.moves.retain(|change| {
-            let is_replaceable = change.restored || change.is_handover;
+            let is_replaceable = change.restored || change.only_elects();
             !is_replaceable || !added.contains(&change.id())
         });
 

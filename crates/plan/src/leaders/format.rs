@@ -36,6 +36,7 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::plan::MoveKind;
 use crate::leaders::share::Scope;
 use crate::{DrainReason, Move, Operation, Plan, Refusal, Refusals, State, Unfit};
 
@@ -286,7 +287,7 @@ impl Entry {
             restored: change.restored,
             was_down: change.was_down,
             yields: plan.yielded.contains(&change.id()),
-            handed_over: change.is_handover,
+            handed_over: change.only_elects(),
         }
     }
 
@@ -321,7 +322,11 @@ impl Entry {
             applied: self.applied,
             restored: self.restored,
             was_down: self.was_down,
-            is_handover: self.handed_over,
+            kind: if self.handed_over {
+                MoveKind::ElectOnly
+            } else {
+                MoveKind::Reorder
+            },
             found: None,
         })
     }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_protocol::{BrokerId, SmallString};
 
+use super::plan::MoveKind;
 use super::planners::prefer;
 use crate::policy::Evidence;
 use crate::{
@@ -161,7 +162,7 @@ impl Plan {
             let is_own = partition.preferred_leader().is_some_and(is_drained)
                 && cluster.possible_leaders(partition).any(is_drained);
             if is_own && !partition.reassigning && is_selected(name, partition.index) {
-                moves.push(Move::handover(name, topic, partition));
+                moves.push(Move::elect_only(name, topic, partition));
             }
         }
 
@@ -196,7 +197,7 @@ impl Plan {
         record.is_handover = true;
         record.moves.retain(|change| {
             let is_due = !change.restored && still_prefers_broker(change);
-            !change.is_handover || (is_due && !selected.contains(&change.id()))
+            !change.only_elects() || (is_due && !selected.contains(&change.id()))
         });
         record.forget_moves(|change| selected.contains(&change.id()));
         record.moves.extend_from_slice(&self.moves);
@@ -220,7 +221,7 @@ impl Plan {
 
     /// Records the lists that a wave may set, in place of those of the previous one.
     pub fn set_temporary_orders(&mut self, orders: &BTreeMap<PartitionId, TemporaryOrder>) {
-        for change in self.moves.iter_mut().filter(|change| change.is_handover) {
+        for change in self.moves.iter_mut().filter(|change| change.only_elects()) {
             change.earlier_targets.clear();
             if let Some(order) = orders.get(&change.id()) {
                 change.earlier_targets.push(order.temporary.clone());
@@ -262,7 +263,7 @@ impl Plan {
                 && !partition.is_led_by_preferred()
             {
                 let topic = &cluster.topics[&change.topic];
-                elections.push(Move::handover(&change.topic, topic, partition));
+                elections.push(Move::elect_only(&change.topic, topic, partition));
             }
         }
 
@@ -276,7 +277,7 @@ impl Plan {
     pub(crate) fn is_handed_back(&self, cluster: &Cluster) -> bool {
         let is_back = |change: &Move| {
             let partition = change.with_same_replicas(cluster);
-            change.is_handover
+            change.only_elects()
                 && partition.is_some_and(|found| {
                     found.is_led_by_preferred() && self.drains(found.replicas[0])
                 })
@@ -286,26 +287,20 @@ impl Plan {
 
     /// Iterates over the moves that change a replica list until their restore.
     pub(crate) fn reorderings(&self) -> impl Iterator<Item = &Move> {
-        self.moves.iter().filter(|change| !change.is_handover)
+        self.moves.iter().filter(|change| !change.only_elects())
     }
 }
 
 impl Move {
-    fn handover(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
+    fn elect_only(name: &SmallString, topic: &Topic, partition: &Partition) -> Self {
         Self {
             elect: true,
-            is_handover: true,
+            kind: MoveKind::ElectOnly,
             ..Self::new(name, topic, partition)
         }
     }
 
-    /// Whether a [handover](Plan::handover) has selected the partition. Its restore elects the
-    /// drained broker if that is still the preferred leader, and keeps anyone else's replica order.
-    pub fn is_handover(&self) -> bool {
-        self.is_handover
-    }
-
-    /// Returns the [goal](Plan::goal) of the restore of a handover.
+    /// Returns the [goal](Plan::goal) of the restore of a move that only elects.
     pub(super) fn kept_order(&self, cluster: &Cluster) -> Vec<BrokerId> {
         match self.with_same_replicas(cluster) {
             Some(found) if !self.is_temporary(&found.replicas) => found.replicas.clone(),
@@ -314,6 +309,6 @@ impl Move {
     }
 
     fn is_temporary(&self, replicas: &[BrokerId]) -> bool {
-        self.is_handover && self.earlier_targets.iter().any(|order| order == replicas)
+        self.only_elects() && self.earlier_targets.iter().any(|order| order == replicas)
     }
 }

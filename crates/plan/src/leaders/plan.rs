@@ -113,11 +113,21 @@ pub struct Move {
     /// Whether the first replica of `original` was down when a drain chose another one. The
     /// restore may then return that order without comparing the replica.
     pub(crate) was_down: bool,
-    /// See [`Self::is_handover`].
-    pub(crate) is_handover: bool,
+    pub(crate) kind: MoveKind,
     /// The order of another plan or tool from which a repeated drain has planned this move. The
     /// file does not store it, because a restore must not mistake it for this plan's order.
     pub(crate) found: Option<Vec<BrokerId>>,
+}
+
+/// What a [`Move`] and its restore do with the replica order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MoveKind {
+    /// The plan sets the target order, and its restore the original one.
+    Reorder,
+    /// Only the restore acts. It elects the drained broker if that is still the preferred leader,
+    /// and keeps anyone else's replica order. A [handover](Plan::handover) records such moves, and
+    /// so does a [repeated restore](Plan::reopen_elections).
+    ElectOnly,
 }
 
 /// The next action needed to complete a partition's planned change ([`Move`]).
@@ -260,7 +270,7 @@ impl Plan {
             return self.sort_restore(unfit, cluster);
         }
 
-        let is_open = |change: &&mut Move| !change.applied && !change.is_handover;
+        let is_open = |change: &&mut Move| !change.applied && !change.only_elects();
         for change in self.moves.iter_mut().filter(is_open) {
             let mut sorted = change.clone();
             sorted.sort_followers(unfit);
@@ -456,7 +466,7 @@ impl Plan {
                 Step::Blocked(Obstacle::Faulty(..)) => true,
                 Step::Blocked(Obstacle::Offline) => {
                     // The last leader of a handed over partition may be restarting too.
-                    change.is_handover
+                    change.only_elects()
                         || (self.operation == Operation::Transfer && !self.is_restore())
                 }
                 _ => false,
@@ -532,7 +542,7 @@ impl Plan {
         let is_due = if self.is_restore() {
             change.needs_restore()
         } else {
-            !change.is_handover
+            !change.only_elects()
         };
         if !is_due {
             return Ok(Step::Done);
@@ -590,7 +600,7 @@ impl Plan {
         let preferred = goal[0];
         let require_electable = |id| self.require_electable(change, partition, cluster, id);
 
-        if change.is_handover {
+        if change.only_elects() {
             return Ok(self.drains(preferred));
         }
 
@@ -711,7 +721,7 @@ impl Move {
             applied: false,
             restored: false,
             was_down: false,
-            is_handover: false,
+            kind: MoveKind::Reorder,
             found: None,
         }
     }
@@ -781,8 +791,12 @@ impl Move {
         self.orders().any(|order| *order != self.original)
     }
 
+    pub(crate) fn only_elects(&self) -> bool {
+        self.kind == MoveKind::ElectOnly
+    }
+
     pub(crate) fn needs_restore(&self) -> bool {
-        (self.reorders() || self.is_handover) && !self.restored
+        (self.reorders() || self.only_elects()) && !self.restored
     }
 
     pub(crate) fn has_replica_set(&self, replicas: &[BrokerId]) -> bool {

@@ -22,7 +22,7 @@ impl Plan {
         change: &'a Move,
         cluster: &Cluster,
     ) -> Cow<'a, [BrokerId]> {
-        if change.is_handover {
+        if change.only_elects() {
             return Cow::Owned(change.kept_order(cluster));
         }
 
@@ -74,7 +74,7 @@ impl Plan {
 
         for index in 0..self.moves.len() {
             let change = &self.moves[index];
-            let sets_original = change.needs_restore() && !change.is_handover;
+            let sets_original = change.needs_restore() && !change.only_elects();
             if !sets_original || self.order_by_position(change, cluster).is_some() {
                 continue;
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::plan::MoveKind;
 use crate::{Cluster, Move, Obstacle, Operation, Plan, PlanError, State, Step};
 
 impl Plan {
@@ -72,11 +73,11 @@ impl Plan {
     ) -> Result<Option<Move>, PlanError> {
         let merged = match (old.locate(cluster), new) {
             // The original of an interrupted wave is still the list to return to.
-            (Ok(_), Some(new)) if old.is_handover => Move {
-                is_handover: false,
+            (Ok(_), Some(new)) if old.only_elects() => Move {
+                kind: MoveKind::Reorder,
                 ..old.retarget(new.target, new.elect)
             },
-            (_, new) if old.is_handover => new.unwrap_or_else(|| old.clone()),
+            (_, new) if old.only_elects() => new.unwrap_or_else(|| old.clone()),
             (Ok(_), Some(new)) => old.retarget(new.target, new.elect),
             (Ok(partition), None) => {
                 // A completed election stays in the plan, in case the plan is applied again.

@@ -13,9 +13,10 @@ use crate::leadership::{DrainFiles, topic_partition};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// Everything in which the admissions of two commands differ.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Terms {
-    /// `None` if the run compares no broker, for example because its caller has just done so.
+    /// `None` if the run compares no broker, for example because its caller has just done so. An
+    /// executor takes this from its purpose.
     pub(crate) policy: Option<Policy>,
     /// The replicas whose screening as new leaders still holds.
     pub(crate) screened: Replicas,
@@ -32,12 +33,6 @@ pub(crate) struct Terms {
     pub(crate) written: BTreeSet<TopicPartition>,
     /// The brokers that may lead although this client cannot connect to them.
     pub(crate) firewalled: BTreeSet<BrokerId>,
-    /// Whether the run undoes the election of a refused broker, which no stalled link may prevent.
-    pub(crate) is_take_back: bool,
-    /// Whether the run ends with a view of the whole cluster.
-    pub(crate) checks_result: bool,
-    /// Whether the planner has just put the unfit replicas last.
-    pub(crate) is_sorted: bool,
 }
 
 /// What a command does about a new leader that differs from the present one.
@@ -67,24 +62,6 @@ pub(crate) fn passed_replicas(incoming: &Incoming, admissions: &[Admission]) -> 
         replicas.remove(&(gap.broker, topic_partition(&gap.partition)));
     }
     replicas
-}
-
-impl Default for Terms {
-    fn default() -> Self {
-        Self {
-            policy: None,
-            screened: Replicas::new(),
-            admitted: BTreeSet::new(),
-            failed: BTreeSet::new(),
-            unproven: BTreeSet::new(),
-            forced: BTreeSet::new(),
-            written: BTreeSet::new(),
-            firewalled: BTreeSet::new(),
-            is_take_back: false,
-            checks_result: true,
-            is_sorted: false,
-        }
-    }
 }
 
 impl Policy {

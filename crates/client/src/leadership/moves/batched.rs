@@ -11,7 +11,7 @@ use tokio::time::{sleep, sleep_until};
 
 use super::health::{Gate, Stage};
 use crate::Admin;
-use crate::leadership::admission::Policy;
+use crate::leadership::admission::{Policy, Terms};
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{Focus, Reading};
 use crate::leadership::{DrainFiles, Event, LeadershipError};
@@ -152,7 +152,7 @@ pub(crate) trait Work {
 
     /// Returns the obstacle for which `change` should wait according to the last view. Until a
     /// later call finds none, that obstacle is also the change's outcome.
-    fn hold(&mut self, _change: &Self::Change) -> Option<Obstacle> {
+    fn hold(&mut self, _change: &Self::Change, _terms: &Terms) -> Option<Obstacle> {
         None
     }
 
@@ -198,6 +198,7 @@ pub(crate) async fn run_waves<W: Work>(
     changes: &[&W::Change],
     (batch_size, pause): (NonZeroUsize, Duration),
     mut gate: Gate,
+    terms: &Terms,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut waves = Waves::new(changes, batch_size, pause, notify);
@@ -210,7 +211,8 @@ pub(crate) async fn run_waves<W: Work>(
             } else {
                 let notify = &mut waves.notify;
                 let reading = gate.read(work, &open, &BTreeSet::new(), notify).await?;
-                gate.take_ready(work, reading, &mut open, notify).await?
+                gate.take_ready(work, terms, reading, &mut open, notify)
+                    .await?
             };
             if ready.is_empty() {
                 continue;

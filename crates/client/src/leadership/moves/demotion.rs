@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::evacuation::Evacuation;
 use super::find;
+use super::plan::Purpose;
 use crate::leadership::admission::followers::{MAX_DELAY, compare_followers, followers, unfit_of};
 use crate::leadership::admission::{DrainRecord, Policy, Terms};
 use crate::leadership::{
@@ -249,17 +250,11 @@ fn set_orders<'a>(
     };
     let mut policy = policy.clone();
     policy.rules.strict = false;
-    let terms = Terms {
-        policy: Some(policy),
-        checks_result: false,
-        is_sorted: true,
-        ..Default::default()
-    };
 
     boxed(async move {
         let mut executor = Executor::with_view(admin, plan, view, Instant::now().into_std());
-        let start = executor.begin_run(options, terms, &mut drop).await?;
-        executor.continue_unchecked(start, drop).await?;
+        let run = executor.execute(Purpose::Reorder(policy), options, Terms::default(), drop);
+        run.await?;
         Ok(executor.finish())
     })
 }

@@ -77,7 +77,7 @@ pub struct Election<'a> {
     refresher: Refresher,
     /// Whether a faulty broker stops the run. Otherwise, only its partitions are skipped.
     stops_at_fault: bool,
-    /// [`Terms::forced`] of the current run.
+    /// The brokers that the options of the current run force.
     forced: BTreeSet<BrokerId>,
     /// Whether an unclean election can compare the replicas, which it cannot through controllers.
     compares_replicas: bool,
@@ -224,7 +224,7 @@ impl<'a> Election<'a> {
             self.compares_replicas = true;
             let waves = (options.batch_size, options.pause);
             let gate = Gate::new(self.health_check(&options), None);
-            run_waves(self, &sorted, waves, gate, notify).await
+            run_waves(self, &sorted, waves, gate, &Terms::default(), notify).await
         };
         self.report_demoted(demoted);
         result?;
@@ -257,7 +257,15 @@ impl<'a> Election<'a> {
         }
 
         let waves = (options.batch_size, options.pause);
-        run_waves(self, &sorted, waves, Gate::new(None, None), notify).await
+        run_waves(
+            self,
+            &sorted,
+            waves,
+            Gate::new(None, None),
+            &Terms::default(),
+            notify,
+        )
+        .await
     }
 
     /// Forgets the previous run, and returns `partitions` in the order of their elections.
@@ -344,12 +352,12 @@ impl<'a> Election<'a> {
             batch_size: options.batch_size,
             pause: options.pause,
         };
-        let terms = Terms {
+        let mut terms = Terms {
             policy: Some(self.policy.clone()),
             forced: self.forced.clone(),
             ..Default::default()
         };
-        run_paced(self, partitions, speed, gate, terms, notify).await
+        run_paced(self, partitions, speed, gate, &mut terms, notify).await
     }
 
     /// A strict election has the health check even without a baseline.
@@ -595,13 +603,13 @@ impl Work for Election<'_> {
         Ok(reading)
     }
 
-    fn hold(&mut self, id: &TopicPartition) -> Option<Obstacle> {
+    fn hold(&mut self, id: &TopicPartition, terms: &Terms) -> Option<Obstacle> {
         if self.is_elected(id) {
             return None;
         }
         let is_forced = self
             .new_leader(id)
-            .is_some_and(|id| self.forced.contains(&id));
+            .is_some_and(|id| terms.forced.contains(&id));
         let obstacle = self
             .obstacle(id)
             .filter(|obstacle| obstacle.is_overridable() && !is_forced);

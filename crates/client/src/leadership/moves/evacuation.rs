@@ -13,6 +13,7 @@ use klamm_plan::{BrokerStatus, Move, Partition, PartitionId, Plan, PlanError, Un
 use tokio::time::Instant;
 
 use super::paced::PacedWork;
+use super::plan::Purpose;
 use crate::leadership::admission::followers::MAX_DELAY;
 use crate::leadership::admission::{DrainRecord, Policy, Terms};
 use crate::leadership::read::retention::TopicConfigs;
@@ -112,16 +113,14 @@ impl Evacuation {
             recovery_wait: Duration::ZERO,
             ..Default::default()
         };
-        let mut terms = Terms {
-            is_take_back: true,
-            ..Default::default()
-        };
+        let mut terms = Terms::default();
         if self.is_urgent {
             terms.forced = executor.view().brokers.keys().copied().collect();
         }
         Box::pin(async move {
-            let start = executor.begin_run(options, terms, &mut drop).await?;
-            executor.continue_unchecked(start, drop).await?;
+            executor
+                .execute(Purpose::Evacuate, options, terms, drop)
+                .await?;
             Ok(executor.finish())
         })
     }

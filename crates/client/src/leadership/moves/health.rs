@@ -11,6 +11,7 @@ use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
 use super::batched::{Expiry, Work};
+use crate::leadership::admission::Terms;
 use crate::leadership::read::view::{Coverage, Focus, Reading, Scope, partitions_where};
 use crate::leadership::request::abandon_connections;
 use crate::leadership::{Event, LeadershipError, Pacing, report_download};
@@ -239,6 +240,7 @@ impl Gate {
     pub(super) async fn take_ready<'c, W: Work>(
         &mut self,
         work: &mut W,
+        terms: &Terms,
         mut reading: Reading,
         open: &mut Vec<&'c W::Change>,
         notify: &mut impl FnMut(Event),
@@ -269,7 +271,7 @@ impl Gate {
         let mut obstacles = Vec::new();
         for change in std::mem::take(open) {
             if self.wait.is_some()
-                && let Some(obstacle) = work.hold(change)
+                && let Some(obstacle) = work.hold(change, terms)
             {
                 open.push(change);
                 obstacles.push(obstacle);

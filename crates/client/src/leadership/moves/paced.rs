@@ -67,7 +67,7 @@ pub(super) async fn run_paced<W: PacedWork>(
     changes: &[&W::Change],
     speed: Speed,
     gate: Gate,
-    terms: Terms,
+    terms: &mut Terms,
     notify: impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
     let mut run = PacedRun {
@@ -149,7 +149,7 @@ struct PacedRun<'r, 'c, W: PacedWork, N> {
     is_prepared: bool,
     gate: Gate,
     pacer: Pacer,
-    terms: Terms,
+    terms: &'r mut Terms,
     retries: Retries,
     /// The traffic of the brokers that await their admission.
     traffic: BTreeMap<BrokerId, TrafficWatch>,
@@ -185,7 +185,7 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
     async fn prepare(&mut self) {
         self.is_prepared = true;
         self.work.complete_drains().await;
-        admit::admit_proven(self.work, self.changes, &mut self.terms, &mut self.traffic).await;
+        admit::admit_proven(self.work, self.changes, self.terms, &mut self.traffic).await;
 
         if self.pacer.is_paced {
             let paced = self
@@ -216,7 +216,7 @@ impl<W: PacedWork, N: FnMut(Event)> PacedRun<'_, '_, W, N> {
         let mut open = self.queue.take_covered(&reading);
         let ready = self
             .gate
-            .take_ready(self.work, reading, &mut open, &mut self.notify)
+            .take_ready(self.work, self.terms, reading, &mut open, &mut self.notify)
             .await?;
         let admitted = &self.terms.admitted;
         self.queue

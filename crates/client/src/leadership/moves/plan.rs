@@ -1,14 +1,20 @@
 //! Executes a plan of leadership changes in waves. A *wave* is a group of at most
 //! [`ExecuteOptions::batch_size`] partitions that are changed together. For each wave, the executor
 //! reads the verified view, reorders replicas, elects leaders and confirms the result.
+//!
+//! Rolls, reassignments and demotions use the executor too. Their [`Purpose`] decides which checks a
+//! run makes, and their [`Terms`] say what they already know about the brokers.
 
 mod forecast;
 mod options;
 mod passes;
+mod purpose;
 mod refused;
+mod restore_rules;
 mod result;
 mod rivals;
 mod start;
+mod wait;
 mod wave;
 mod work;
 
@@ -19,6 +25,10 @@ use klamm_plan::{Cluster, Move, Obstacle, Operation, PartitionId, Plan, Refusals
 use tokio::time::Instant;
 
 pub use self::options::ExecuteOptions;
+use self::purpose::Procedure;
+pub(crate) use self::purpose::Purpose;
+use self::restore_rules::RestoreRules;
+use self::rivals::Rivals;
 use self::start::Start;
 use super::batched::run_waves;
 use super::paced::{PacedWork, Speed, run_paced};
@@ -49,20 +59,15 @@ pub struct Executor<'a> {
     /// Whether the cluster state in `view` has passed [`Self::verify`]. The plan's progress is
     /// updated only from a verified state.
     is_verified: bool,
-    /// Whether a run has begun, and has not passed its last check. A take-back has none.
+    /// Whether a run has begun, and has not passed its postcondition.
     awaits_postcondition: bool,
     /// The controller's response for each partition whose change has been requested, and the
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
     lagging_leaders: BTreeSet<BrokerId>,
-    /// [`Terms::firewalled`] of the current run.
-    firewalled: BTreeSet<BrokerId>,
-    /// [`Terms::forced`] of the current run.
-    forced: BTreeSet<BrokerId>,
-    /// [`Terms::is_take_back`] of the current run.
-    is_take_back: bool,
-    /// The partitions whose new replica order this run has requested.
-    reordered: BTreeSet<TopicPartition>,
+    /// Follows from the [`Purpose`] of the current run.
+    procedure: Procedure,
+    restore_rules: RestoreRules,
     /// The only partitions that the run may change, if it is part of a narrower command.
     selected: Option<BTreeSet<PartitionId>>,
     /// See [`Self::saved`].
@@ -70,10 +75,7 @@ pub struct Executor<'a> {
     admissions: Vec<Admission>,
     /// See [`Execution::followers`].
     followers: Vec<Admission>,
-    /// The request from which the plan was made, if the run may plan it again.
-    drain: Option<Drain<'a>>,
-    /// The brokers that someone else has put last during the run, because they are being drained.
-    rivals: BTreeSet<BrokerId>,
+    rivals: Rivals<'a>,
 }
 
 impl<'a> Executor<'a> {
@@ -93,6 +95,7 @@ impl<'a> Executor<'a> {
 
         Self {
             admin,
+            restore_rules: RestoreRules::of(&plan),
             plan: Arc::new(plan),
             before: view.cluster.clone(),
             rejections: Rejections::new(&view),
@@ -103,16 +106,12 @@ impl<'a> Executor<'a> {
             awaits_postcondition: false,
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
-            firewalled: BTreeSet::new(),
-            forced: BTreeSet::new(),
-            is_take_back: false,
-            reordered: BTreeSet::new(),
+            procedure: Procedure::default(),
             selected: None,
             is_all_or_nothing: false,
             admissions: Vec::new(),
             followers: Vec::new(),
-            drain: None,
-            rivals: BTreeSet::new(),
+            rivals: Rivals::default(),
         }
     }
 
@@ -121,7 +120,7 @@ impl<'a> Executor<'a> {
     #[must_use]
     pub fn with_drain(mut self, drain: Drain<'a>) -> Self {
         self.followers = drain.followers().to_vec();
-        self.drain = Some(drain);
+        self.rivals = Rivals::of(drain);
         self
     }
 
@@ -149,19 +148,22 @@ impl<'a> Executor<'a> {
         self.run_saving(options, None, notify).await
     }
 
-    /// Like [`Self::run`], for a caller that has its own `terms`.
-    pub(crate) async fn run_with(
+    /// Makes one pass over the plan, with the checks that its `purpose` calls for. This is the entry
+    /// for every other command. One that must act between the screening and the first change calls
+    /// the two halves itself.
+    pub(crate) async fn execute(
         &mut self,
+        purpose: Purpose,
         options: ExecuteOptions,
         terms: Terms,
         mut notify: impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
-        let start = Box::pin(self.begin_run(options, terms, &mut notify)).await?;
-        self.continue_run(start, notify).await
+        let start = Box::pin(self.begin(purpose, options, terms, &mut notify)).await?;
+        self.proceed(start, notify).await
     }
 
-    /// Makes the changes of a run that [has begun](Self::begin_run).
-    pub(crate) async fn continue_run(
+    /// The second half of [`Self::execute`], after [`Self::begin`].
+    pub(crate) async fn proceed(
         &mut self,
         start: Start,
         notify: impl FnMut(Event),
@@ -182,39 +184,31 @@ impl<'a> Executor<'a> {
             gate,
             open,
         } = start;
-        let open: Vec<_> = open.iter().collect();
-        terms.failed.extend(self.plan.failed_leaders());
+        let mut open: Vec<_> = open.iter().collect();
+        self.awaits_postcondition = self.procedure.verifies;
 
-        self.awaits_postcondition = !self.is_take_back;
+        if !self.procedure.admits {
+            skip_changes(self, &mut open, missing_successor);
+            let waves = (options.batch_size, options.pause);
+            return Box::pin(run_waves(self, &open, waves, gate, &terms, notify)).await;
+        }
+
+        terms.failed.extend(self.plan.failed_leaders());
         let speed = Speed {
             is_paced: options.pace,
             batch_size: options.batch_size,
             pause: options.pause,
         };
-        Box::pin(run_paced(self, &open, speed, gate, terms, notify)).await?;
+        Box::pin(run_paced(self, &open, speed, gate, &mut terms, notify)).await?;
 
         // The other replicas have now adopted the log of a forced leader, even a compacted one.
         for change in open {
             let leader = self.preferred(change);
-            if self.forced.contains(&leader) && self.has_new_leader(change) {
+            if terms.forced.contains(&leader) && self.has_new_leader(change) {
                 self.refusals_mut().confirm_copy(leader);
             }
         }
         Ok(())
-    }
-
-    /// Like [`Self::continue_run`], but without an admission, pacing or a postcondition. That suits
-    /// the drain of a failed broker, and an election that the caller tests itself.
-    pub(crate) async fn continue_unchecked(
-        &mut self,
-        start: Start,
-        notify: impl FnMut(Event),
-    ) -> Result<(), LeadershipError> {
-        let mut open: Vec<_> = start.open.iter().collect();
-        skip_changes(self, &mut open, missing_successor);
-
-        let waves = (start.options.batch_size, start.options.pause);
-        run_waves(self, &open, waves, start.gate, notify).await
     }
 
     fn refusals_mut(&mut self) -> &mut Refusals {

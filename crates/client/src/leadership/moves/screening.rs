@@ -16,7 +16,7 @@ use super::health::{Gate, Stage};
 use super::paced::{PacedWork, name_of};
 use crate::BrokerId;
 use crate::leadership::admission::{
-    Policy, RETRY_PAUSE, Replicas, incoming, is_comparable, passed_replicas, screen,
+    Policy, RETRY_PAUSE, Replicas, Terms, incoming, is_comparable, passed_replicas, screen,
 };
 use crate::leadership::read::view::Scope;
 use crate::leadership::{Admission, Event, LeadershipError};
@@ -62,12 +62,13 @@ pub(super) async fn screen_run<W: PacedWork>(
     work: &mut W,
     policy: &Policy,
     gate: &mut Gate,
+    terms: &Terms,
     changes: &mut Vec<&W::Change>,
     notify: &mut impl FnMut(Event),
 ) -> Result<Replicas, LeadershipError> {
     // Any other run screens such a broker once it has responded.
     if gate.is_strict() {
-        Box::pin(await_addresses(work, gate, changes, notify)).await?;
+        Box::pin(await_addresses(work, gate, terms, changes, notify)).await?;
     }
 
     let mut retries = Retries::new(gate);
@@ -144,6 +145,7 @@ fn is_urgent<W: PacedWork>(work: &W, change: &W::Change) -> bool {
 async fn await_addresses<W: PacedWork>(
     work: &mut W,
     gate: &mut Gate,
+    terms: &Terms,
     changes: &[&W::Change],
     notify: &mut impl FnMut(Event),
 ) -> Result<(), LeadershipError> {
@@ -157,7 +159,8 @@ async fn await_addresses<W: PacedWork>(
 
     while !held.is_empty() {
         let reading = gate.read(work, &held, &BTreeSet::new(), notify).await?;
-        gate.take_ready(work, reading, &mut held, notify).await?;
+        gate.take_ready(work, terms, reading, &mut held, notify)
+            .await?;
     }
     Ok(())
 }

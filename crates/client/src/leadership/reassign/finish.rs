@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::{ReassignError, ReassignEvent, Reassigner};
 use crate::leadership::admission::Terms;
+use crate::leadership::moves::plan::Purpose;
 use crate::leadership::postcondition::require_commits;
 use crate::leadership::{
     Admission, AdmissionResult, ExecuteOptions, Execution, Executor, LeadershipError, Outcome,
@@ -106,12 +107,18 @@ impl Reassigner<'_> {
             admitted: returning,
             forced: self.options.overrides.brokers.clone(),
             written: written.iter().map(topic_partition).collect(),
-            is_take_back,
             ..Default::default()
+        };
+        let purpose = if is_take_back {
+            Purpose::TakeBack
+        } else {
+            Purpose::Reassign
         };
 
         let notify_hand_over = |event| notify(ReassignEvent::HandOver(event));
-        let result = executor.run_with(options, terms, notify_hand_over).await;
+        let result = executor
+            .execute(purpose, options, terms, notify_hand_over)
+            .await;
         let execution = executor.finish();
 
         let has_advanced = execution.outcomes.contains(&Outcome::Changed);

@@ -14,22 +14,13 @@ use tokio::time::Instant;
 use super::run::{Run, first};
 use super::{Roll, RollEvent, RollWait, StopCause};
 use crate::leadership::admission::Terms;
+use crate::leadership::moves::plan::Purpose;
 use crate::leadership::{
     Admission, AdmissionResult, Event, ExecuteOptions, Execution, Executor, LeadershipError,
     Outcome, PlatformError,
 };
 use crate::raw::is_authorization;
 use crate::{ClientError, ElectLeadersError, TopicPartition};
-
-/// Why a plan is executed.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// A drain, a restore, or the preferred leader elections of a step.
-    Move,
-    /// The election of a trial. No view follows it, because the trial's requests would wait behind
-    /// that view's, for longer than the ISR may last.
-    Trial,
-}
 
 /// Why leadership has not moved.
 pub(super) enum Setback {
@@ -119,6 +110,15 @@ fn is_refusal(code: ErrorCode) -> bool {
 }
 
 impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
+    /// Executes a drain, a restore, or the preferred leader elections of a step.
+    pub(super) async fn move_leaders(&mut self, plan: Plan, view: View) -> Result<(), Setback> {
+        let purpose = match drained_broker(&plan) {
+            Some(_) => Purpose::Drain(self.roll.policy()),
+            None => Purpose::Move(self.roll.policy()),
+        };
+        self.execute(plan, view, purpose).await
+    }
+
     /// Executes a plan on a `view` that has just been read.
     pub(super) async fn execute(
         &mut self,
@@ -130,22 +130,13 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             return Ok(());
         }
 
-        // The broker that represents a drain. This is `None` while leadership returns.
-        let drained = match plan.operation() {
-            Operation::Drain(brokers) if !plan.is_restore() => Some(first(brokers)),
-            _ => None,
-        };
+        let drained = drained_broker(&plan);
         let elections = count_elections(&plan, &view);
         let read_at = Instant::now().into_std();
 
         plan.refusals_mut().clone_from(&self.roll.plan.refusals);
         let mut executor = Executor::with_view(self.roll.admin, plan, view, read_at);
-        let terms = Terms {
-            // The partitions of a trial were screened before it began.
-            policy: (purpose == Purpose::Move).then(|| self.roll.policy()),
-            is_sorted: drained.is_some(),
-            ..self.roll.terms(purpose, drained)
-        };
+        let terms = self.roll.terms(drained);
         // The roll does the waiting, so that it also watches the rest of the cluster.
         let options = ExecuteOptions {
             pace: self.roll.options.pace,
@@ -154,7 +145,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             ..Default::default()
         };
 
-        let start = Box::pin(executor.begin_run(options, terms, &mut drop)).await;
+        let start = Box::pin(executor.begin(purpose, options, terms, &mut drop)).await;
         let mut start = start.map_err(|error| self.handle_executor_error(error))?;
         let (refusals, admissions) = executor.screening();
         self.conclude_screening(refusals, admissions, start.end_screening(), drained)
@@ -173,11 +164,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             self.forward(event);
         };
-        let result = if purpose == Purpose::Move {
-            Box::pin(executor.continue_run(start, notify)).await
-        } else {
-            Box::pin(executor.continue_unchecked(start, notify)).await
-        };
+        let result = Box::pin(executor.proceed(start, notify)).await;
         let execution = executor.finish();
         self.report_followers(&execution.followers);
 
@@ -303,9 +290,8 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 impl Roll<'_> {
     /// Returns what the executor may assume about the new leaders. `drained` is a broker that is
     /// being drained, unless leadership is returning.
-    fn terms(&self, purpose: Purpose, drained: Option<BrokerId>) -> Terms {
+    fn terms(&self, drained: Option<BrokerId>) -> Terms {
         let mut terms = Terms {
-            checks_result: purpose == Purpose::Move,
             forced: self.forced_from(RollPhase::Verified),
             ..Default::default()
         };
@@ -326,6 +312,14 @@ impl Roll<'_> {
             terms.firewalled = self.select(|node| node.is_firewalled && !node.is_reachable);
         }
         terms
+    }
+}
+
+/// Returns the broker that represents a drain. There is none while leadership returns.
+fn drained_broker(plan: &Plan) -> Option<BrokerId> {
+    match plan.operation() {
+        Operation::Drain(brokers) if !plan.is_restore() => Some(first(brokers)),
+        _ => None,
     }
 }
 

@@ -7,7 +7,7 @@ use klamm_plan::{DrainReason, Gap, Partition, View};
 use klamm_protocol::BrokerId;
 use tokio::time::Instant;
 
-use super::execute::{Purpose, Setback};
+use super::execute::Setback;
 use super::run::{Run, SETTLE_INTERVAL, first};
 use super::{Roll, RollEvent, StopCause, Topics, WaitReason};
 use crate::leadership::moves::demotion::demote;
@@ -51,7 +51,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             .begin(&mut plan, DrainReason::Maintenance, &view.cluster)?;
         self.report_followers(&followers);
         self.emit(RollEvent::Draining(brokers));
-        let result = self.execute(plan, view.clone(), Purpose::Move).await;
+        let result = self.move_leaders(plan, view.clone()).await;
 
         // Nothing has moved if a successor was refused, so the drain is discarded.
         if let Some(StopCause::Refused(_) | StopCause::IncompleteReplicas) = self.roll.stop_cause()
@@ -167,7 +167,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         let mut plan = klamm_plan::elect(cluster, displaced)?;
         plan.begin_apply(cluster)?;
 
-        let result = self.execute(plan, self.view.clone(), Purpose::Move).await;
+        let result = self.move_leaders(plan, self.view.clone()).await;
         self.demote_incomplete(brokers).await;
         result
     }
@@ -235,7 +235,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         if let Some(drain) = self.roll.plan.drain() {
             plan.yield_first_place(drain.excess(&view.cluster));
         }
-        self.execute(plan, view, Purpose::Move).await?;
+        self.move_leaders(plan, view).await?;
 
         // The brokers count as drained until they could also join the stranded partitions.
         if stranded.is_empty() {

@@ -19,13 +19,14 @@ use klamm_plan::{
 };
 use klamm_protocol::BrokerId;
 
-use super::execute::{Purpose, Setback};
+use super::execute::Setback;
 use super::run::Run;
 use super::{Roll, RollEvent, WaitReason};
 use crate::TopicPartition;
 use crate::leadership::admission::{
     Candidate, Command, Doubt, DrainRecord, Progress, Trial, admit, incoming,
 };
+use crate::leadership::moves::plan::Purpose;
 use crate::leadership::{AdmissionResult, topic_partition};
 
 /// The limits of the silence after which a hurried roll takes partitions for idle.

@@ -39,11 +39,11 @@ impl<W: PacedWork, N: FnMut(Event)> Command for TrialRun<'_, '_, '_, W, N> {
                 .await?;
             ready = run
                 .gate
-                .take_ready(run.work, reading, &mut open, &mut run.notify)
+                .take_ready(run.work, run.terms, reading, &mut open, &mut run.notify)
                 .await?;
         }
         if ready.is_empty() {
-            let obstacle = run.work.hold(change);
+            let obstacle = run.work.hold(change, run.terms);
             self.obstacle = obstacle.or(Some(Obstacle::NotAdmitted(self.broker)));
             return Ok(false);
         }

@@ -89,7 +89,7 @@ impl Executor<'_> {
 
         let policy = options.policy();
         self.admissions.clear();
-        if self.drain.is_none() {
+        if self.rivals.drain().is_none() {
             Box::pin(self.sort_unfit(&policy)).await;
         }
 

@@ -5,18 +5,15 @@
 //! fails if its last read shows that its broker still leads a partition.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use klamm_plan::Move;
-
-use super::{ExecuteOptions, Executor};
+use super::{ExecuteOptions, Executor, Purpose};
 use crate::BrokerId;
 use crate::leadership::admission::Terms;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::health::Stage;
 use crate::leadership::read::view::Scope;
-use crate::leadership::{AdmissionResult, Event, LeadershipError, PlanFile, boxed};
+use crate::leadership::{AdmissionResult, Event, LeadershipError, PlanFile};
 
 const MAX_PASSES: usize = 4;
 
@@ -43,7 +40,7 @@ impl Executor<'_> {
         notify: &mut impl FnMut(Event),
     ) -> Result<(), LeadershipError> {
         // The next comparison would wait for a hung leader again, instead of replacing it.
-        if self.drain.as_ref().is_some_and(|drain| drain.has_timed_out) {
+        if self.rivals.drain().is_some_and(|drain| drain.has_timed_out) {
             self.read_at = None;
             Box::pin(self.observe(Stage::BeforeWave, &Scope::Everything.into())).await?;
             Box::pin(self.plan_again(options, Vec::new())).await?;
@@ -51,13 +48,15 @@ impl Executor<'_> {
 
         let mut options = options.clone();
         for pass in 1..=MAX_PASSES {
+            let purpose = match self.rivals.drain() {
+                Some(_) => Purpose::Drain(options.policy()),
+                None => Purpose::Move(options.policy()),
+            };
             let terms = Terms {
-                policy: Some(options.policy()),
                 admitted: self.tested(),
-                is_sorted: self.drain.is_some(),
                 ..Default::default()
             };
-            let start = Box::pin(self.begin_run(options.clone(), terms, notify)).await?;
+            let start = Box::pin(self.begin(purpose, options.clone(), terms, notify)).await?;
             self.save(file)?;
             self.make_changes(start, &mut *notify).await?;
 
@@ -98,37 +97,5 @@ impl Executor<'_> {
             return Ok(());
         }
         file.save(&self.plan).map_err(LeadershipError::Journal)
-    }
-
-    /// Plans a drain again from the present lists, and adds the `repairs`. A restore derives its
-    /// changes from those lists anyway.
-    async fn plan_again(
-        &mut self,
-        options: &ExecuteOptions,
-        repairs: Vec<Move>,
-    ) -> Result<(), LeadershipError> {
-        let previous = self.drain.as_ref().map(|_| self.previous_plan());
-        let Some((drain, previous)) = self.drain.as_mut().zip(previous.transpose()?) else {
-            return Ok(());
-        };
-
-        let refusals = self
-            .admissions
-            .iter()
-            .filter(|admission| !admission.is_admitted());
-        drain.avoided.extend(refusals.map(|refusal| refusal.broker));
-        drain.avoided.extend(&self.rivals);
-
-        let refusals = self.plan.refusals().clone();
-        let policy = options.policy();
-        let planning = drain.plan_with(self.admin, &self.view, Some(&previous), policy, refusals);
-        let mut plan = boxed(planning).await?;
-        plan.add_moves(repairs);
-
-        self.followers = drain.followers().to_vec();
-        plan.supersede(&previous, &self.view.cluster)?;
-        plan.begin_apply(&self.view.cluster)?;
-        self.plan = Arc::new(plan);
-        Ok(())
     }
 }

@@ -67,8 +67,7 @@ impl Executor<'_> {
 
     /// Demotes the refused brokers. This ends the run, because the new orders would block its moves.
     ///
-    /// A demotion omits the offline partitions. After a handover, those still prefer the broker, and
-    /// return as the other hosts start, so the run waits for them.
+    /// A demotion omits the offline partitions. After a handover, the run waits for them.
     pub(super) async fn demote_all(
         &mut self,
         options: &ExecuteOptions,
@@ -98,8 +97,12 @@ impl Executor<'_> {
     /// Returns the offline partitions that prefer a broker which the restore of a handover has refused.
     fn find_offline_refused(&self) -> BTreeSet<(BrokerId, PartitionId)> {
         let mut offline = BTreeSet::new();
+        if !self.restore_rules.awaits_offline_partitions() {
+            return offline;
+        }
+
         for refusal in &self.admissions {
-            if !self.plan.is_handover() || !refusal.is_lasting() || !self.restores(refusal) {
+            if !refusal.is_lasting() || !self.restores(refusal) {
                 continue;
             }
 

@@ -16,12 +16,13 @@ use crate::leadership::{Execution, LeadershipError, postcondition};
 impl Executor<'_> {
     /// Ends a run that has made its changes.
     pub(super) async fn conclude(&mut self, is_strict: bool) -> Result<(), LeadershipError> {
-        require_admitted(&self.admissions)?;
-
-        if self.is_take_back {
-            return Ok(());
+        if self.procedure.admits {
+            require_admitted(&self.admissions)?;
         }
-        self.verify_result(is_strict).await
+        if self.procedure.verifies {
+            self.verify_result(is_strict).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn has_new_leader(&self, change: &Move) -> bool {

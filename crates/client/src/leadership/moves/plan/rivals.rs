@@ -4,20 +4,49 @@
 //! other's changes. A drain avoids a *rival*: a successor that has just been put last, because that
 //! broker is being drained too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use klamm_plan::{Move, Obstacle, Operation, PartitionId, Plan, Step};
 use tokio::time::sleep;
 
-use super::Executor;
-use crate::TopicPartition;
+use super::{ExecuteOptions, Executor};
 use crate::leadership::moves::name_of;
-use crate::leadership::{Deferral, LeadershipError, Outcome};
+use crate::leadership::{Deferral, Drain, LeadershipError, Outcome, boxed};
+use crate::{BrokerId, TopicPartition};
 
 /// A rival that is still running makes its next pass within this time. If both drains moved the same
 /// partition, their restores could not tell whose it was.
 const RIVAL_WAIT: Duration = Duration::from_secs(4);
+
+/// What a drain needs in order to plan again around the changes of others.
+#[derive(Debug, Default)]
+pub(super) struct Rivals<'a> {
+    /// The request from which the plan was made, if the run may plan it again.
+    drain: Option<Drain<'a>>,
+    /// The brokers that someone else has put last during the run, because they are being drained.
+    brokers: BTreeSet<BrokerId>,
+    /// The partitions whose new replica order this run has requested.
+    reordered: BTreeSet<TopicPartition>,
+}
+
+impl<'a> Rivals<'a> {
+    pub(super) fn of(drain: Drain<'a>) -> Self {
+        Self {
+            drain: Some(drain),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn drain(&self) -> Option<&Drain<'a>> {
+        self.drain.as_ref()
+    }
+
+    pub(super) fn note_reordered(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) {
+        self.reordered.extend(partitions);
+    }
+}
 
 impl Executor<'_> {
     /// Whether someone else has undone or prevented a change of a drain or its restore.
@@ -28,7 +57,7 @@ impl Executor<'_> {
             outcome => matches!(outcome, Some(Outcome::Failed(_))),
         };
 
-        let Some(drain) = &self.drain else {
+        let Some(drain) = &self.rivals.drain else {
             let is_overwritten = |change: &Move| {
                 let Step::Change { reorder, .. } = self.step(change) else {
                     return false;
@@ -50,16 +79,16 @@ impl Executor<'_> {
         });
         let mut moves = self.plan.moves().iter();
         let has_outdated_move = moves.any(|change| self.has_outdated_original(change));
-        is_undrained || has_outdated_move || !self.rivals.is_subset(&drain.avoided)
+        is_undrained || has_outdated_move || !self.rivals.brokers.is_subset(&drain.avoided)
     }
 
     /// Whether someone else has reordered a list before this drain could change it. The drain must
     /// record the list that it really replaces, or its restore would undo that other change.
     fn has_outdated_original(&self, change: &Move) -> bool {
-        self.drain.is_some()
+        self.rivals.drain.is_some()
             && self.had_original_order(change)
             && change.reordered(&self.view.cluster).is_some()
-            && !self.reordered.contains(&name_of(change))
+            && !self.rivals.reordered.contains(&name_of(change))
     }
 
     /// Whether the partition had the original order of `change` when this run began.
@@ -82,10 +111,8 @@ impl Executor<'_> {
             before != now && !is_own
         };
         let is_drain = matches!(self.plan.operation(), Operation::Drain(_));
-
-        // The stop of another host changes no list.
-        let may_have_rival =
-            self.plan.is_handover() || self.plan.moves().iter().any(has_foreign_order);
+        let may_have_rival = self.restore_rules.repeats_any_disturbed_trial()
+            || self.plan.moves().iter().any(has_foreign_order);
         if !is_drain || !may_have_rival {
             return false;
         }
@@ -100,10 +127,10 @@ impl Executor<'_> {
     /// Waits for the rivals to move the partitions that this drain has given them. Returns the moves
     /// of the others: this drain may have overwritten the change of a rival that has ended since.
     pub(super) async fn wait_for_rivals(&mut self) -> Result<Vec<Move>, LeadershipError> {
-        let repairs = |run: &Self| match &run.drain {
-            Some(drain) if !run.rivals.is_empty() => {
+        let repairs = |run: &Self| match &run.rivals.drain {
+            Some(drain) if !run.rivals.brokers.is_empty() => {
                 let cluster = drain.mark(&run.view.cluster);
-                run.plan.moves_off_rivals(&run.rivals, &cluster)
+                run.plan.moves_off_rivals(&run.rivals.brokers, &cluster)
             }
             _ => Vec::new(),
         };
@@ -116,8 +143,40 @@ impl Executor<'_> {
         Ok(repairs(self))
     }
 
+    /// Plans a drain again from the present lists, and adds the `repairs`. A restore derives its
+    /// changes from those lists anyway.
+    pub(super) async fn plan_again(
+        &mut self,
+        options: &ExecuteOptions,
+        repairs: Vec<Move>,
+    ) -> Result<(), LeadershipError> {
+        let previous = self.rivals.drain.as_ref().map(|_| self.previous_plan());
+        let Some((drain, previous)) = self.rivals.drain.as_mut().zip(previous.transpose()?) else {
+            return Ok(());
+        };
+
+        let refusals = self
+            .admissions
+            .iter()
+            .filter(|admission| !admission.is_admitted());
+        drain.avoided.extend(refusals.map(|refusal| refusal.broker));
+        drain.avoided.extend(&self.rivals.brokers);
+
+        let refusals = self.plan.refusals().clone();
+        let policy = options.policy();
+        let planning = drain.plan_with(self.admin, &self.view, Some(&previous), policy, refusals);
+        let mut plan = boxed(planning).await?;
+        plan.add_moves(repairs);
+
+        self.followers = drain.followers().to_vec();
+        plan.supersede(&previous, &self.view.cluster)?;
+        plan.begin_apply(&self.view.cluster)?;
+        self.plan = Arc::new(plan);
+        Ok(())
+    }
+
     /// Returns the plan that the next pass supersedes.
-    pub(super) fn previous_plan(&self) -> Result<Plan, LeadershipError> {
+    fn previous_plan(&self) -> Result<Plan, LeadershipError> {
         let cluster = &self.view.cluster;
         let mut previous = Plan::clone(&self.plan);
         previous.record(cluster);
@@ -129,7 +188,9 @@ impl Executor<'_> {
             let is_open = change
                 .reordered(cluster)
                 .is_some_and(|now| !self.plan.drains_only_followers(now, cluster));
-            self.had_original_order(change) && is_open && self.rivals.contains(&change.original[0])
+            self.had_original_order(change)
+                && is_open
+                && self.rivals.brokers.contains(&change.original[0])
         };
         previous.retain_moves(|change| {
             !is_recorded_by_rival(change) && !self.has_outdated_original(change)
@@ -145,7 +206,7 @@ impl Executor<'_> {
             Arc::make_mut(&mut self.plan).yield_first_place(overtaken);
         }
 
-        let Some(drain) = &self.drain else {
+        let Some(drain) = &self.rivals.drain else {
             return;
         };
 
@@ -156,7 +217,7 @@ impl Executor<'_> {
                 && before.is_some_and(|before| before.replicas.last() != Some(last))
                 && !drain.brokers().contains(last)
             {
-                self.rivals.insert(*last);
+                self.rivals.brokers.insert(*last);
             }
         }
     }
@@ -185,8 +246,9 @@ impl Executor<'_> {
     /// Whether `change` elects a broker whose drain has begun since the plan was made.
     pub(super) fn promotes_rival(&self, change: &Move) -> bool {
         let successor = change.target[0];
-        let is_new_rival = self.rivals.contains(&successor)
+        let is_new_rival = self.rivals.brokers.contains(&successor)
             && self
+                .rivals
                 .drain
                 .as_ref()
                 .is_some_and(|drain| !drain.avoided.contains(&successor));

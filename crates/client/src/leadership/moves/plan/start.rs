@@ -3,19 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Move, Obstacle, Refusals, Step};
+use klamm_plan::{Move, Obstacle, Refusals, Step};
 
-use super::{ExecuteOptions, Executor};
+use super::{ExecuteOptions, Executor, Purpose};
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
-use crate::leadership::admission::{
-    Policy, Replicas, Terms, incoming_of, passed_replicas, screen_settings,
-};
+use crate::leadership::admission::{Policy, Replicas, Terms};
 use crate::leadership::moves::health::{Gate, HealthCheck, LEADER_WAIT};
-use crate::leadership::moves::screening::{require_admitted, screen_run};
-use crate::leadership::read::view::{Focus, Scope};
-use crate::leadership::{Admission, Event, LeadershipError, Poller, ViewOptions};
+use crate::leadership::moves::screening::screen_run;
+use crate::leadership::{Admission, Event, LeadershipError};
 
 /// A run that has begun, and has changed nothing yet.
 pub(crate) struct Start {
@@ -35,18 +31,18 @@ impl Start {
 }
 
 impl Executor<'_> {
-    /// Begins a run, which [`Self::continue_run`] completes. After a refusal, that moves only the
-    /// partitions without a working leader.
-    pub(crate) async fn begin_run(
+    /// The first half of [`Self::execute`], which [`Self::proceed`] completes. After a refusal, that
+    /// moves only the partitions without a working leader.
+    pub(crate) async fn begin(
         &mut self,
+        purpose: Purpose,
         options: ExecuteOptions,
         mut terms: Terms,
         notify: &mut impl FnMut(Event),
     ) -> Result<Start, LeadershipError> {
-        self.firewalled.clone_from(&terms.firewalled);
-        self.is_take_back = terms.is_take_back;
+        self.procedure = purpose.procedure();
+        terms.policy = purpose.policy().cloned();
         terms.forced.extend(&options.overrides.brokers);
-        self.forced.clone_from(&terms.forced);
         if self.plan.is_inferred() {
             terms.unproven.extend(self.plan.drained());
         }
@@ -56,33 +52,27 @@ impl Executor<'_> {
 
         self.verify(&self.view.cluster).await?;
         self.is_verified = true;
-        let policy = terms.policy.clone();
-        Box::pin(self.wait_for_replicas(options.wait, policy.as_ref(), notify)).await?;
+        Box::pin(self.wait_for_replicas(options.wait, purpose.policy(), notify)).await?;
 
-        // After a handover, other hosts may still be restarting.
-        let mut recovery_wait = options.recovery_wait;
-        if self.plan.is_handover() {
-            recovery_wait = recovery_wait.max(options.wait);
-        }
         let health = HealthCheck {
             baseline: self.view.clone(),
             ignored: self.drained(),
             strict: options.strict,
-            recovery_wait,
+            recovery_wait: self.restore_rules.recovery_wait(&options),
         };
         let wait = options.leader_wait.unwrap_or(LEADER_WAIT);
         let mut gate = Gate::new(Some(health), Some(wait));
-        gate.checks_result = terms.checks_result;
+        gate.checks_result = self.procedure.checks_health;
 
-        if let Some(policy) = policy.as_ref().filter(|_| !terms.is_sorted) {
+        if let Purpose::Move(policy) = &purpose {
             Box::pin(self.sort_unfit(policy)).await;
         }
 
         let plan = Arc::clone(&self.plan);
         let mut open: Vec<_> = plan.moves().iter().collect();
         open.retain(|change| self.next_change(change).is_some());
-        if let Some(policy) = &policy {
-            let screening = screen_run(self, policy, &mut gate, &mut open, notify);
+        if let Some(policy) = purpose.policy() {
+            let screening = screen_run(self, policy, &mut gate, &terms, &mut open, notify);
             terms.screened = Box::pin(screening).await?;
         }
 
@@ -139,71 +129,5 @@ impl Executor<'_> {
     /// Returns the refusals to record, and the decisions that the run has made so far.
     pub(crate) fn screening(&self) -> (Refusals, Vec<Admission>) {
         (self.plan.refusals().clone(), self.admissions.clone())
-    }
-
-    /// Compares the settings of a broker that has started after a handover, as soon as it responds.
-    /// It is still preferred, so Kafka's rebalancer can elect it once it is in one ISR.
-    async fn refuse_early(
-        &mut self,
-        policy: &Policy,
-        compared: &mut Replicas,
-    ) -> Result<(), LeadershipError> {
-        let mut incoming = incoming_of(&self.plan, &self.view);
-        incoming.retain(|&broker, names| {
-            names.retain(|name| !compared.contains(&(broker, name.clone())));
-            self.view.status(broker) == Some(BrokerStatus::Responding) && !names.is_empty()
-        });
-        if incoming.is_empty() {
-            return Ok(());
-        }
-
-        let refusals = Arc::make_mut(&mut self.plan).refusals_mut();
-        let results = screen_settings(self.admin, &self.view, &incoming, policy, refusals).await;
-        for result in results {
-            if result.is_lasting() {
-                result.merge_into(&mut self.admissions);
-            } else if result.may_pass_later() {
-                incoming.remove(&result.broker);
-            }
-        }
-
-        compared.extend(passed_replicas(&incoming, &[]));
-        require_admitted(&self.admissions)
-    }
-
-    async fn wait_for_replicas(
-        &mut self,
-        timeout: Duration,
-        policy: Option<&Policy>,
-        notify: &mut impl FnMut(Event),
-    ) -> Result<(), LeadershipError> {
-        let mut poller = Poller::new(timeout);
-        let mut is_partial = false;
-        let mut compared = Replicas::new();
-        loop {
-            let lagging = self.plan.awaited(&self.view.cluster);
-            if let Some(policy) = policy.filter(|_| self.plan.is_handover()) {
-                Box::pin(self.refuse_early(policy, &mut compared)).await?;
-            }
-
-            poller.postpone(self.refresher.pause);
-            let scope = if !lagging.is_empty() && poller.tick().await {
-                notify(Event::Waiting(lagging.len()));
-                Scope::Partitions(lagging)
-            } else if is_partial {
-                // The waves are chosen from this view, which is also the first baseline.
-                Scope::Everything
-            } else {
-                return Ok(());
-            };
-
-            let mut focus = Focus::from(scope);
-            focus.retested.extend(self.view.brokers.keys());
-            let reading = self
-                .refresher
-                .read(self.admin, ViewOptions::default(), Some(&self.view), &focus)
-                .await?;
-            is_partial = self.adopt(reading).await?.is_partial();
-        }
     }
 }

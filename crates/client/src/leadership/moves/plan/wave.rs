@@ -91,7 +91,7 @@ impl Executor<'_> {
         }
 
         if !orders.is_empty() {
-            self.reordered.extend(orders.keys().cloned());
+            self.rivals.note_reordered(orders.keys().cloned());
             let admin = avoiding(self.admin, self.drained());
             reorder(&admin, &orders, false, &mut self.requested).await?;
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use klamm_plan::{Effect, Move, Obstacle, PartitionId, Refusals, Step, View};
 
 use super::Executor;
+use crate::leadership::admission::Terms;
 use crate::leadership::moves::batched::{Expiry, Work};
 use crate::leadership::moves::health::{Stage, keep_lags, keep_unverified};
 use crate::leadership::moves::name_of;
@@ -75,20 +76,20 @@ impl Work for Executor<'_> {
         self.adopt(reading).await
     }
 
-    fn hold(&mut self, change: &Move) -> Option<Obstacle> {
-        let is_forced = self.forced.contains(&self.preferred(change));
+    fn hold(&mut self, change: &Move, terms: &Terms) -> Option<Obstacle> {
+        let is_forced = terms.forced.contains(&self.preferred(change));
         let applies = |obstacle: &Obstacle| match obstacle {
             _ if is_forced => false,
             Obstacle::BadAddress(id)
-                if self.is_take_back && self.view.brokers[id].is_timing_out =>
+                if self.procedure.takes_back && self.view.brokers[id].is_timing_out =>
             {
                 false
             }
             // A firewall explains a failed connection, but not a response from another server.
-            Obstacle::BadAddress(id) if self.firewalled.contains(id) => {
+            Obstacle::BadAddress(id) if terms.firewalled.contains(id) => {
                 self.view.brokers[id].is_misdirected
             }
-            Obstacle::LinkStalled { .. } => !self.is_take_back,
+            Obstacle::LinkStalled { .. } => !self.procedure.takes_back,
             _ => true,
         };
         let Some(obstacle) = self
