@@ -63,7 +63,7 @@ pub use replicas::placement::{
 pub use replicas::reassignment::{AdaptiveThrottle, CommitProbe, ProbeKind, Slowdown};
 pub use replicas::reassignment::{
     ConfigUpdates, ConfigValues, ReassignmentEffort, ReassignmentGoal, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr,
+    ReassignmentPlan, ReassignmentState, TemporaryConfig, UnrecordedMinIsr, WaitCause,
 };
 pub use replicas::reassignment::{DirMove, DirObstacle, DirObstacles, ReplicaDirs, ReplicaId};
 pub use replicas::reassignment::{HandOver, ReassignmentSchedule, Removal, ScheduleOptions};
@@ -84,7 +84,6 @@ pub use view::merge::{Difference, Snapshots};
 pub use view::replication::StalledLink;
 pub use view::replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
 pub use view::unfit::Unfit;
+pub use view::unverified::{Ground, Subject, Unverified, UnverifiedSet};
 pub use view::voters::{VoterFault, VoterFaultKind, VoterProbes};
-pub use view::{
-    BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, Unverified, View,
-};
+pub use view::{BrokerState, BrokerStatus, Controllers, LogDir, PartitionId, Reassignment, View};

@@ -8,16 +8,18 @@ pub(crate) mod merge;
 pub(crate) mod replication;
 pub(crate) mod standing;
 pub(crate) mod unfit;
+pub(crate) mod unverified;
 pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
 
-use crate::{Certificate, Cluster, Quorum, ReplicaLag, SettingSource, StalledLink, VoterFault};
+use crate::{
+    Certificate, Cluster, Quorum, ReplicaLag, SettingSource, StalledLink, Unverified, VoterFault,
+};
 
 /// A topic name and a partition index.
 pub type PartitionId = (SmallString, i32);
@@ -217,18 +219,6 @@ pub enum Controllers {
     Denied(BTreeSet<BrokerId>),
 }
 
-/// Evidence that a permission, a firewall or a broker's version ruled out.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Unverified {
-    /// The broker that the evidence is about, or `None` if it is about the whole cluster.
-    pub broker: Option<BrokerId>,
-    /// What was not verified, such as "that broker 3 serves requests".
-    pub subject: String,
-    /// Why it was not verified.
-    pub reason: String,
-}
-
 impl View {
     /// Creates a view in which every live broker responds.
     pub fn new(cluster: Cluster) -> Self {
@@ -424,26 +414,5 @@ impl BrokerStatus {
             Self::Slow => "slow",
             Self::TlsFailed => "tls_failed",
         }
-    }
-}
-
-impl Unverified {
-    /// Records that `subject` was not verified because of `reason`.
-    pub fn new(
-        broker: Option<BrokerId>,
-        subject: impl Into<String>,
-        reason: impl ToString,
-    ) -> Self {
-        Self {
-            broker,
-            subject: subject.into(),
-            reason: reason.to_string(),
-        }
-    }
-}
-
-impl fmt::Display for Unverified {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.subject, self.reason)
     }
 }

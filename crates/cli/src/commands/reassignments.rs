@@ -29,7 +29,7 @@ use clap::{ArgGroup, Args};
 use klamm_client::Admin;
 use klamm_client::leadership::{Cancellation, Reassigner, ViewOptions, read_view};
 use klamm_plan::advice::ReassignmentTraces;
-use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View};
+use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View, WaitCause};
 
 use crate::connect::{ConnectionArgs, block_on, broker_target, read_problem};
 use crate::engines::leadership::no_topic_matches;
@@ -416,16 +416,19 @@ async fn observe(
 
 /// Returns why a partition is stuck, if it is, and the flag that lets it continue.
 fn explain_stuck(state: &ReassignmentState) -> Option<String> {
-    match state {
-        ReassignmentState::Stuck(cause) if state.awaits_old_replicas() => Some(format!(
-            "{cause}; if they are lost, accept that leader with --force-broker ID"
-        )),
-        ReassignmentState::Stuck(cause) if state.awaits_working_leader() => Some(format!(
-            "{cause}; repair the leader, or accept the new broker with --force-broker ID"
-        )),
-        ReassignmentState::Stuck(cause) => Some(cause.clone()),
-        _ => None,
-    }
+    let ReassignmentState::Stuck(cause) = state else {
+        return None;
+    };
+
+    Some(match cause {
+        WaitCause::OldReplicasDown(_) => {
+            format!("{cause}; if they are lost, accept that leader with --force-broker ID")
+        }
+        WaitCause::UntestedSuccessor(_) | WaitCause::UnknownSize(_) => {
+            format!("{cause}; repair the leader, or accept the new broker with --force-broker ID")
+        }
+        _ => cause.to_string(),
+    })
 }
 
 /// Returns a line for each cause, with the subjects that have it.

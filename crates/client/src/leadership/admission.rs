@@ -54,7 +54,7 @@ mod watch;
 
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Partition, View};
+use klamm_plan::{Cluster, Ground, Partition, View};
 
 use self::compare::compare_listeners;
 pub use self::compare::defaults::ShortRetention;
@@ -190,6 +190,7 @@ pub(super) async fn admit_forced(
 
     Admission {
         warnings,
+        ground: Some(Ground::Forced),
         ..Admission::new(broker, AdmissionResult::Untested, "it is forced")
     }
 }

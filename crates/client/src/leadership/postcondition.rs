@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{Cluster, Partition, StalledLink, Unverified, View};
+use klamm_plan::{Cluster, Partition, StalledLink, Subject, Unverified, View};
 use klamm_protocol::SmallString;
 
 use super::read::coordinators::{OFFSETS_TOPIC, find_dead_coordinators};
@@ -97,7 +97,7 @@ pub(super) async fn require_commits(
             });
         }
 
-        let subject = format!("that {id} commits records");
+        let subject = Subject::Commits((name.clone(), partition.index));
         if let Some(follower) = awaited_follower(view, partition, min_isr) {
             let reason = format!("it waits for broker {follower}, which is faulty or throttled");
             warning.get_or_insert(Unverified::new(Some(follower), subject, reason));
@@ -187,6 +187,6 @@ async fn with_min_isrs(
 }
 
 fn warning(link: &StalledLink) -> Unverified {
-    let subject = format!("that every partition of broker {} commits", link.leader);
+    let subject = Subject::LeaderCommits(link.leader);
     Unverified::new(Some(link.leader), subject, link)
 }

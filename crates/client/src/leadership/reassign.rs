@@ -93,6 +93,7 @@ pub struct Reassigner<'a> {
     inconclusive: Vec<Unverified>,
     admissions: Vec<Admission>,
     warnings: Vec<String>,
+    rate_warnings: rates::RateWarnings,
     differences: BTreeMap<BrokerId, Vec<Change>>,
     /// The cordoned brokers whose stand-ins have been compared.
     cordoned: BTreeSet<BrokerId>,
@@ -270,6 +271,7 @@ impl<'a> Reassigner<'a> {
             inconclusive: Vec::new(),
             admissions: Vec::new(),
             warnings: Vec::new(),
+            rate_warnings: Default::default(),
             differences: BTreeMap::new(),
             cordoned: BTreeSet::new(),
             uncompared: BTreeSet::new(),

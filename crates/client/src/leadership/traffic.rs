@@ -47,7 +47,10 @@ impl TrafficSample {
     /// Returns the rates, or fails if a partition with a leader was not measured.
     pub fn require_complete(self) -> Result<LoadSample, LeadershipError> {
         match self.unverified.into_iter().next() {
-            Some(item) => Err(LeadershipError::unreadable(item.subject, item.reason)),
+            Some(item) => Err(LeadershipError::unreadable(
+                item.subject.to_string(),
+                item.reason,
+            )),
             None => Ok(self.load),
         }
     }
@@ -63,7 +66,10 @@ impl TrafficSample {
 
         let is_required = |item: &&Unverified| item.broker.is_some_and(|id| leaders.contains(&id));
         match self.unverified.iter().find(is_required).cloned() {
-            Some(item) => Err(LeadershipError::unreadable(item.subject, item.reason)),
+            Some(item) => Err(LeadershipError::unreadable(
+                item.subject.to_string(),
+                item.reason,
+            )),
             None => Ok(()),
         }
     }
@@ -124,7 +130,10 @@ pub fn require_readable_logs(view: &View, selected: &Cluster) -> Result<(), Lead
     for (id, partitions) in led_partitions(selected) {
         if !may_read_logs(view, id) {
             let item = unmeasured(id, &partitions, describe_fault(view, id));
-            return Err(LeadershipError::unreadable(item.subject, item.reason));
+            return Err(LeadershipError::unreadable(
+                item.subject.to_string(),
+                item.reason,
+            ));
         }
     }
     Ok(())

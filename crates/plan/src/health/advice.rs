@@ -33,9 +33,6 @@ pub use self::step::{Action, Condition, Link, Loss, Place, Section, Shutdown, St
 pub use self::unfinished::{ReassignmentTraces, UnfinishedWork};
 use crate::{BrokerStatus, Cause, Finding, FindingKind, NodeProfile, Partition, View};
 
-/// The subject of the missing evidence, if a broker that seems to be down may be starting.
-pub const NO_BROKER_IS_STARTING: &str = "that no fenced broker is starting";
-
 /// The evidence from which the steps are chosen.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {

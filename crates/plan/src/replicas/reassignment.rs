@@ -21,7 +21,7 @@ use klamm_protocol::BrokerId;
 pub use configs::{ConfigUpdates, ConfigValues, TemporaryConfig};
 pub use dir_move::{DirMove, ReplicaDirs, ReplicaId};
 pub use effort::ReassignmentEffort;
-pub use execution::{ReassignmentPlan, ReassignmentState};
+pub use execution::{ReassignmentPlan, ReassignmentState, WaitCause};
 pub(crate) use execution::{require_min_isr, require_successors};
 pub use goal::ReassignmentGoal;
 pub use journal::{ReassignmentJournal, UnrecordedMinIsr};

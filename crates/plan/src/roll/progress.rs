@@ -87,9 +87,9 @@ impl RollPlan {
     /// Iterates over the evidence without which the roll has proceeded. A
     /// [repeated restart](Self::repeat) discards the items about its node.
     pub fn unverified(&self) -> impl Iterator<Item = Unverified> {
-        self.unverified
-            .iter()
-            .map(|item| Unverified::new(item.node.map(BrokerId), &item.subject, &item.reason))
+        self.unverified.iter().map(|item| {
+            Unverified::new(item.node.map(BrokerId), item.subject.as_str(), &item.reason)
+        })
     }
 
     /// Iterates over the restarted brokers that were admitted as leaders although no trial has
@@ -107,16 +107,17 @@ impl RollPlan {
         }
     }
 
-    /// Adds to [`Self::unverified`], which has each subject once.
+    /// Adds to [`Self::unverified`], which has each subject once. The file stores it as text.
     pub fn record_unverified(&mut self, item: &Unverified) {
+        let subject = item.subject.to_string();
         if self
             .unverified
             .iter()
-            .all(|recorded| recorded.subject != item.subject)
+            .all(|recorded| recorded.subject != subject)
         {
             self.unverified.push(MissingEvidence {
                 node: item.broker.map(|id| id.0),
-                subject: item.subject.clone(),
+                subject,
                 reason: item.reason.clone(),
             });
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use klamm_plan::{
     Controllers, Correction, Expectation, Expectations, Hazard, MaintenanceRisk, NodeProfile,
-    Quorum, RollPhase, RollPlan, SettingSource, View,
+    Quorum, RollPhase, RollPlan, SettingSource, Subject, View,
 };
 
 use super::*;
@@ -236,8 +236,11 @@ fn unknown_release_is_named_as_unverified() {
     assert!(expect("release=4.4").judge(&later, &[], true).is_err());
     assert_eq!(expect("release=4.10").judge(&later, &[], true), Ok(()));
     assert_eq!(
-        expect("release=4.10").unverifiable(&later, &later),
-        ["release", "directory id"]
+        expect("release=4.10").unverifiable(BrokerId(1), &later, &later),
+        [
+            Subject::Release(BrokerId(1)),
+            Subject::DirectoryId(BrokerId(1))
+        ]
     );
 }
 

@@ -13,7 +13,7 @@ use klamm_plan::TemporaryConfig::{FollowerRate, LeaderRate, LeaderReplicas};
 use klamm_plan::policy::Evidence;
 use klamm_plan::{
     BrokerStatus, LogDir, PartitionId, PlacementObstacle, Reassignment, ReassignmentJournal,
-    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, View,
+    ReassignmentPlan, ReassignmentSchedule, ReassignmentState, ScheduleOptions, View, WaitCause,
 };
 
 use super::*;
@@ -175,7 +175,7 @@ fn old_leader_is_removed_only_after_the_hand_over() {
     assert!(run.removals().is_empty());
     assert_eq!(
         run.state(0),
-        ReassignmentState::Stuck("broker 2 is hung".into())
+        ReassignmentState::Stuck(WaitCause::Other("broker 2 is hung".into()))
     );
 }
 
@@ -259,7 +259,13 @@ fn untested_broker_replaces_no_faulty_leader() {
         let steps = (run.next_leaders(), run.removals());
         assert_eq!(steps, (vec![], vec![]), "{status:?}");
         run.observe(1);
-        assert!(run.state(0).awaits_working_leader(), "{status:?}");
+        assert!(
+            matches!(
+                run.state(0),
+                ReassignmentState::Stuck(WaitCause::UntestedSuccessor(_))
+            ),
+            "{status:?}"
+        );
 
         run.schedule.record_hand_over(ids(&[4]), run.now);
         assert_eq!(run.next_leaders(), list(&[4]), "{status:?}");
@@ -298,7 +304,11 @@ fn only_an_in_sync_follower_tells_the_size_that_a_faulty_leader_hides() {
         run.refuse_connections(1);
 
         assert_eq!(run.start().len(), copies);
-        assert_eq!(run.state(0).awaits_working_leader(), copies == 0);
+        let awaits_size = matches!(
+            run.state(0),
+            ReassignmentState::Stuck(WaitCause::UnknownSize(_))
+        );
+        assert_eq!(awaits_size, copies == 0);
     }
 }
 
@@ -310,7 +320,10 @@ fn untested_leader_keeps_old_replicas_that_are_down() {
     run.view.cluster.brokers.remove(&BrokerId(1));
     assert!(run.removals().is_empty());
     run.observe(1);
-    assert!(run.state(0).awaits_old_replicas());
+    assert!(matches!(
+        run.state(0),
+        ReassignmentState::Stuck(WaitCause::OldReplicasDown(_))
+    ));
 
     run.options.pace = false;
     run = run.to(&[4]);
@@ -641,6 +654,7 @@ fn copies_must_fit_into_the_fullest_directory_of_a_broker_that_takes_no_announce
     assert!(
         run.schedule.unverified_disks(&run.view)[0]
             .subject
+            .to_string()
             .contains("fit on broker 4")
     );
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use klamm_client::leadership::plan::Unverified;
+use klamm_client::leadership::plan::{Ground, Subject, Unverified};
 use klamm_client::leadership::{Admission, AdmissionResult};
 use klamm_protocol::BrokerId;
 
@@ -70,18 +70,13 @@ impl Checker {
         });
         let is_founded = match named {
             _ if cluster.spec.access == Access::Tunnel => true,
-            None if warning.subject == format!("the values of {SECRET_KEY}") => true,
+            None if warning.subject == Subject::HiddenValues(vec![SECRET_KEY.to_owned()]) => true,
             // Another host has restored the broker, and only that one knows of its copy.
-            None if warning.reason.contains("restored elsewhere") => {
+            None if matches!(warning.subject, Subject::CopiedAgain(_)) => {
                 // The restore of a plan file does not report to the checker.
                 let compacts = matches!(cluster.spec.defect, Some((_, BadChange::Compacts)));
                 self.has_restored_compaction || compacts && cluster.defective_broker().is_none()
             }
-            // The reassignment may have ended before this run began.
-            None if warning.reason.contains("the replica set has changed") => cluster
-                .partitions
-                .values()
-                .any(|it| it.reassigned_at.is_some()),
             Some((Evidence::Restart, id)) if self.unwatched.contains(&id) => true,
             Some((Evidence::Followers, id)) if self.excludes_every_trial(cluster, id) => true,
             Some((evidence, id)) => evidence.can_be_missing(cluster, id, since),
@@ -95,7 +90,7 @@ impl Checker {
     pub(crate) fn note_admission(&mut self, admission: &Admission) {
         if admission.result == AdmissionResult::Untested {
             let warning = Unverified::new(Some(admission.broker), "its trial", &admission.detail);
-            self.unverified.push(warning);
+            self.unverified.push(warning.with_ground(admission.ground));
         }
     }
 
@@ -194,33 +189,50 @@ impl Evidence {
 
     /// Whether `warning` tells an operator that this evidence about node `id` is missing.
     pub(super) fn is_named(self, id: BrokerId, warning: &Unverified) -> bool {
-        let phrases: &[&str] = match self {
-            Self::Liveness => &["serves requests"],
-            Self::Identity => &["is broker"],
-            Self::Offsets => &["serves requests", "replicates", "latest acks=1 records"],
-            Self::Followers => &["followers can fetch"],
-            Self::Reachability => &["the process of node"],
-            Self::ControllerListener => &["the controller listener"],
-            Self::Vote => &["can vote"],
-            Self::Settings => &["what the restart changed"],
-            Self::Records => &["retained records"],
-            Self::Commits => &["every partition of broker"],
-            Self::Fetches => &["commits records"],
-            Self::Coordinators => &["coordinator"],
-            Self::Producers => &["accepts records"],
-            Self::Stop => &["has stopped"],
-            Self::Directory => &["the directory id"],
-            Self::Listeners => &["the other listeners"],
-            Self::HandOver => {
-                return warning.broker == Some(id) && warning.reason.contains("cordoned");
-            }
+        let subject = &warning.subject;
+        let is_about_process = matches!(
+            subject,
+            Subject::ProcessEnds(_) | Subject::ProcessKeptRunning(_)
+        );
+
+        let names_evidence = match self {
+            Self::Liveness => matches!(subject, Subject::ServesRequests(_)),
+            Self::Identity => matches!(subject, Subject::Identity(..)),
+            Self::Offsets => matches!(
+                subject,
+                Subject::ServesRequests(_)
+                    | Subject::Replicates(_)
+                    | Subject::LatestRecords(_)
+                    | Subject::LatestRecordsOnFollowers(_)
+            ),
+            Self::Followers => matches!(subject, Subject::FollowersFetch(_)),
+            Self::Reachability => is_about_process,
+            Self::ControllerListener => matches!(subject, Subject::ControllerListener(_)),
+            Self::Vote => matches!(subject, Subject::Vote(_)),
+            Self::Settings => matches!(subject, Subject::RestartChanges(_)),
+            Self::Records => matches!(subject, Subject::RetainedRecords(_)),
+            Self::Commits => matches!(subject, Subject::LeaderCommits(_)),
+            Self::Fetches => matches!(subject, Subject::Commits(_)),
+            Self::Coordinators => matches!(subject, Subject::Coordinator(_)),
+            Self::Producers => matches!(subject, Subject::AcceptsRecords(_)),
+            Self::Stop => matches!(subject, Subject::Stopped(_)),
+            Self::Directory => matches!(subject, Subject::DirectoryId(_)),
+            Self::Listeners => matches!(subject, Subject::OtherListeners(_)),
+            Self::HandOver => matches!(subject, Subject::SuccessorsOfCordoned(_)),
             Self::Connection => {
-                return warning.broker == Some(id) && warning.reason.contains("cannot connect");
+                warning.ground == Some(Ground::Unreachable)
+                    || matches!(subject, Subject::ProcessEnds(_))
             }
-            Self::Start => return warning.subject.contains("no fenced broker is starting"),
-            Self::Restart => &["the process of node", "has a new process"],
+            Self::Start => return *subject == Subject::NoBrokerIsStarting,
+            Self::Restart => {
+                is_about_process
+                    || matches!(
+                        subject,
+                        Subject::NewBrokerProcess(_) | Subject::NewNodeProcess(_)
+                    )
+            }
         };
-        warning.broker == Some(id) && phrases.iter().any(|it| warning.subject.contains(it))
+        warning.broker == Some(id) && names_evidence
     }
 }
 

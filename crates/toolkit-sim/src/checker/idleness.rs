@@ -5,15 +5,13 @@
 use std::time::Duration;
 
 use klamm_client::leadership::Admission;
-use klamm_client::leadership::plan::Unverified;
+use klamm_client::leadership::plan::{Ground, Unverified};
 use klamm_protocol::BrokerId;
 
 use super::{Check, Checker};
 use crate::cluster::{Cluster, Partition};
 use crate::fault::Fault;
 use crate::traffic::Traffic;
-
-const IDLE: &str = "its partitions are idle";
 
 /// The shortest time for which the toolkit watches a partition before it calls it idle.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
@@ -25,7 +23,7 @@ impl Checker {
     /// A move has ended. If it has admitted a broker as idle, the partitions for which it then
     /// elected that broker must not have grown steadily.
     pub(crate) fn check_idle_admission(&mut self, cluster: &mut Cluster, admission: &Admission) {
-        if admission.detail != IDLE {
+        if !admission.is_admitted() || admission.ground != Some(Ground::Idle) {
             return;
         }
 
@@ -43,7 +41,9 @@ impl Checker {
 
     /// The same for a roll, which reports an idle broker before it elects it.
     pub(crate) fn check_idle_notes(&mut self, cluster: &mut Cluster, notes: &[Unverified]) {
-        let idle = notes.iter().filter(|note| note.reason == IDLE);
+        let idle = notes
+            .iter()
+            .filter(|note| note.ground == Some(Ground::Idle));
         for id in idle.filter_map(|note| note.broker) {
             let steady = cluster
                 .partitions

@@ -1,5 +1,6 @@
 //! Checks the leader rates, which a reassignment lowers while its copies delay producers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_client::leadership::Reassigner;
@@ -40,15 +41,11 @@ impl Checker {
 
     /// A run has just started or ended, so every rate must be the throttle, unless a fault has
     /// prevented that and klamm has said so.
-    pub(crate) fn check_rates_raised(&mut self, cluster: &mut Cluster, warnings: &[String]) {
+    pub(crate) fn check_rates_raised(&mut self, cluster: &mut Cluster, named: &BTreeSet<BrokerId>) {
         if cluster.spec.disks.is_some() {
             return;
         }
 
-        let is_named = |id| {
-            let subject = format!("the lowered rate of broker {id} ");
-            warnings.iter().any(|warning| warning.contains(&subject))
-        };
         let rates = cluster.leader_rates();
         let lowered = rates.filter(|&(_, rate)| rate < Reassigner::DEFAULT_THROTTLE);
         let findings = lowered.map(|(id, _)| {
@@ -59,7 +56,7 @@ impl Checker {
 
             Finding::new(format!("broker {id} keeps a lowered rate"))
                 .explained_by(is_absent.then_some(OtherCause::Absence(id)))
-                .explained_by(obstacle.filter(|_| is_named(id)))
+                .explained_by(obstacle.filter(|_| named.contains(&id)))
                 .within(lost_journal(cluster, JournalEntry::LoweredRate))
         });
         let findings = findings.collect();

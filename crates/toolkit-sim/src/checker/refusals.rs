@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_client::leadership::plan::Ground;
 use klamm_client::leadership::{Admission, AdmissionResult, AdmissionStep};
 use klamm_protocol::BrokerId;
 
@@ -115,7 +116,9 @@ impl Checker {
             .any(|it| it.fault == Fault::Stall && (since..cluster.now).contains(&it.period.end));
         let is_founded = match admission.result {
             AdmissionResult::Failed
-                if !was_faulty(id) && has_resumed && admission.detail.contains("resumed") =>
+                if !was_faulty(id)
+                    && has_resumed
+                    && admission.ground == Some(Ground::ResumedFollowers) =>
             {
                 return cluster.excuse(Milestone::Limit(Limit::ResumedFollower), admission);
             }
@@ -137,7 +140,7 @@ impl Checker {
                         && hosted.any(|it| it.traffic != Traffic::Steady)
             }
             // The operator forces a repaired broker whose logs or trial cannot show the repair.
-            AdmissionResult::Untested if admission.detail.contains("forced") => {
+            AdmissionResult::Untested if admission.ground == Some(Ground::Forced) => {
                 cluster.spec.defect == Some((id, BadChange::Compacts))
                     || self.failed_leaders.contains(&id)
             }
@@ -152,7 +155,7 @@ impl Checker {
                         .any(|it| it.id != id && it.rejects_writes())
             }
             // A demotion moves no leader.
-            AdmissionResult::Drained if admission.detail.contains("put it last") => {
+            AdmissionResult::Drained if admission.ground == Some(Ground::Demoted) => {
                 hosted.any(|it| it.once_unfit.contains(&id)) || cluster.has_lower_limit(id)
             }
             AdmissionResult::Drained => return self.check_stays_drained(cluster, id),

@@ -3,6 +3,8 @@
 use klamm_controller::{ElectLeaders, Now, Reason, rebalance};
 use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 
+use klamm_client::leadership::plan::Subject;
+
 use super::*;
 use crate::cluster::Reorder;
 use crate::fault::{BadChange, Fault, ScheduledFault};
@@ -133,13 +135,17 @@ fn false_success_fails() {
 #[test]
 fn missed_bad_change_is_excused_only_by_naming_its_broker() {
     for (named, subject, expected) in [
-        (1, "that followers can fetch from broker 1", None),
+        (1, Subject::FollowersFetch(BrokerId(1)), None),
         (
             2,
-            "that followers can fetch from broker 2",
+            Subject::FollowersFetch(BrokerId(2)),
             Some(Check::BadChange),
         ),
-        (1, "the other listeners of broker 1", Some(Check::BadChange)),
+        (
+            1,
+            Subject::OtherListeners(BrokerId(1)),
+            Some(Check::BadChange),
+        ),
     ] {
         let result = failed(&mut cluster_at(10, 2, &[]), |checker, cluster| {
             cluster.spec.access = Access::Tunnel;
@@ -158,7 +164,7 @@ fn missed_bad_change_is_excused_only_by_naming_its_broker() {
 fn warning_and_refusal_need_a_cause() {
     let warning = [Unverified::new(
         Some(BrokerId(1)),
-        "that followers can fetch from broker 1",
+        Subject::FollowersFetch(BrokerId(1)),
         "its partitions are idle",
     )];
     for faults in [&[][..], &[(Fault::Pause, 1, 25, 99)]] {

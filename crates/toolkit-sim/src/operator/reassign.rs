@@ -289,8 +289,9 @@ impl Operator {
     }
 
     fn check_rates_raised(&self, reassigner: &Reassigner<'_>) {
-        self.world
-            .check(|checker, cluster| checker.check_rates_raised(cluster, reassigner.warnings()));
+        self.world.check(|checker, cluster| {
+            checker.check_rates_raised(cluster, reassigner.unraised_rates())
+        });
     }
 
     fn check_dirs(&self, dirs: &ReplicaDirs) {

@@ -10,7 +10,8 @@ use klamm_client::ErrorCode;
 use klamm_plan::advice::{self, Situation};
 use klamm_plan::{
     BrokerId, BrokerState, BrokerStatus, Certificate, Controllers, LogDir, NodeProfile, Partition,
-    Quorum, Reassignment, ReassignmentJournal, SettingSource, StalledLink, Topic, Unverified, View,
+    Quorum, Reassignment, ReassignmentJournal, SettingSource, StalledLink, Subject, Topic,
+    Unverified, View,
 };
 
 use super::report::Report;
@@ -36,7 +37,7 @@ const INCIDENTS: &[Incident] = &[
         site.fence(3);
     }),
     ("a broker is down, or may be starting", |site| {
-        let missing = Unverified::new(None, advice::NO_BROKER_IS_STARTING, "timed out");
+        let missing = Unverified::new(None, Subject::NoBrokerIsStarting, "timed out");
         site.view.unverified.push(missing);
         site.fence(3);
     }),
@@ -577,7 +578,7 @@ impl Site {
         let reason = "unknown host";
         self.fail(id, BrokerStatus::Unreachable, reason);
 
-        let subject = format!("that broker {id} serves requests");
+        let subject = Subject::ServesRequests(BrokerId(id));
         self.view
             .unverified
             .push(Unverified::new(Some(BrokerId(id)), subject, reason));

@@ -72,9 +72,8 @@ pub(super) fn record_back_out(rows: &mut [Progress], report: &ReassignReport) {
         row.status = Some(match report.partitions.get(&row.key()) {
             None => continue,
             Some(ReassignmentState::Completed) => CancelStatus::Cancelled,
-            Some(ReassignmentState::Stuck(cause) | ReassignmentState::Failed(cause)) => {
-                CancelStatus::Failed(cause.clone())
-            }
+            Some(ReassignmentState::Stuck(cause)) => CancelStatus::Failed(cause.to_string()),
+            Some(ReassignmentState::Failed(cause)) => CancelStatus::Failed(cause.clone()),
             Some(_) => CancelStatus::Unknown,
         });
     }

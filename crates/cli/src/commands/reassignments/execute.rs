@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Args;
 use klamm_client::Admin;
 use klamm_client::leadership::{ReassignEvent, ReassignOptions, ReassignReport, Reassigner};
-use klamm_plan::{DirMove, SettingSource, TemporaryConfig, View};
+use klamm_plan::{DirMove, SettingSource, TemporaryConfig, UnverifiedSet, View};
 
 use self::problems::{CONTINUE, UNFINISHED, require_reassigned, require_retention};
 use self::status::Status;
@@ -142,7 +142,11 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             show_rollback(path, steps, loses_racks, args, out);
         }
         let wait = args.wait.unwrap_or(DEFAULT_WAIT);
-        let known = [reassigner.unverified(), reassigner.inconclusive()].concat();
+        let known: UnverifiedSet = reassigner
+            .unverified()
+            .iter()
+            .chain(reassigner.inconclusive())
+            .collect();
         let mut warned = reassigner.warnings().len();
         let prepared = reassigner.report();
         let before = reassigner.view().cluster.clone();
@@ -169,7 +173,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             }
         };
         let mut doubts = [reassigner.unverified(), reassigner.inconclusive()].concat();
-        doubts.retain(|it| known.iter().all(|old| old.subject != it.subject));
+        doubts.retain(|item| !known.contains(item));
         unverified::warn(&doubts, out);
         for warning in &reassigner.warnings()[warned..] {
             out.warn(warning);

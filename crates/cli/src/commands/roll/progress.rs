@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use klamm_client::leadership::{Admission, RollEvent, RollWait, WaitReason, Waiver};
-use klamm_plan::{BrokerId, Gap, RollPhase, RollProgress};
+use klamm_plan::{BrokerId, Gap, RollPhase, RollProgress, UnverifiedSet};
 
 use super::advice::named;
 use super::changes::Printed;
@@ -35,6 +35,8 @@ pub(super) struct Progress<'a> {
     overall: RollProgress,
     election_time_left: Duration,
     warned: BTreeSet<String>,
+    /// The missing evidence that has been printed.
+    unverified: UnverifiedSet,
     changes: Printed,
     next_report: Instant,
     phase_started: Instant,
@@ -54,6 +56,7 @@ impl<'a> Progress<'a> {
             overall: RollProgress::default(),
             election_time_left: Duration::ZERO,
             warned: BTreeSet::new(),
+            unverified: UnverifiedSet::default(),
             changes: Printed::default(),
             next_report: Instant::now(),
             phase_started: Instant::now(),
@@ -142,10 +145,10 @@ impl<'a> Progress<'a> {
                      other roll is running"
                 ));
             }
-            RollEvent::Unverified(item) if self.warned.insert(item.subject.clone()) => {
+            RollEvent::Unverified(item) if self.unverified.insert(&item) => {
                 return unverified::warn(&[item], self.out);
             }
-            RollEvent::Inconclusive(item) if self.warned.insert(item.subject.clone()) => {
+            RollEvent::Inconclusive(item) if self.unverified.insert(&item) => {
                 return self.print_wrapped(&printable(&format!("  note: not verified: {item}")));
             }
             _ => return,

@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 
 use klamm_client::Admin;
 use klamm_client::leadership::{Activity, Admission, Notice, StoreError, TrafficSample};
-use klamm_plan::{Balance, Cluster, Unverified, View};
+use klamm_plan::{Balance, Cluster, UnverifiedSet, View};
 
 use super::load::Weights;
 use super::maintenance::warn_about_kept_drains;
@@ -32,7 +32,7 @@ pub(super) struct Notices<'a> {
     balance_notes: Option<BalanceNotes<'a>>,
     indicator: RefCell<Option<Indicator<'a>>>,
     /// The missing evidence that the user has already been warned about.
-    warned: RefCell<Vec<Unverified>>,
+    warned: RefCell<UnverifiedSet>,
     /// The loads that a weighted balance has measured.
     pub(super) weights: RefCell<Option<Weights>>,
     out: &'a Output,
@@ -156,7 +156,7 @@ impl<'a> Notices<'a> {
     pub(super) fn warn_about_new_doubts(&self, view: &View) {
         let warned = self.warned.borrow();
         let mut missing = view.unverified.clone();
-        missing.retain(|new| warned.iter().all(|old| old.subject != new.subject));
+        missing.retain(|item| !warned.contains(item));
         unverified::warn(&missing, self.out);
     }
 
@@ -176,7 +176,7 @@ impl<'a> Notices<'a> {
             ));
         }
         unverified::warn(&view.unverified, self.out);
-        self.warned.replace(view.unverified.clone());
+        self.warned.replace(view.unverified.iter().collect());
     }
 
     /// Says what the balance does to the topics with surplus replicas.

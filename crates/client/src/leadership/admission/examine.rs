@@ -27,7 +27,7 @@
 //! about 30 s, and two leader changes.
 
 use klamm_plan::policy::Rules;
-use klamm_plan::{DrainReason, Plan, View};
+use klamm_plan::{DrainReason, Ground, Plan, View};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::LONG_SILENCE;
@@ -99,7 +99,7 @@ async fn prepare(
 /// Admits a broker that could not be tested for `reason`, unless there is a doubt about it.
 fn untested(candidate: &Candidate, reason: &Untested) -> Admission {
     let id = candidate.broker;
-    match &candidate.doubt {
+    let mut admission = match &candidate.doubt {
         None => Admission::new(id, AdmissionResult::Untested, reason),
         Some(Doubt::Suspicion(suspicion)) => {
             let detail = format!("{suspicion}, and it cannot pass a trial now, because {reason}");
@@ -112,7 +112,10 @@ fn untested(candidate: &Candidate, reason: &Untested) -> Admission {
             );
             Admission::new(id, AdmissionResult::Failed, detail)
         }
-    }
+    };
+
+    admission.ground = reason.ground();
+    admission
 }
 
 /// Defers a broker after a failed read. It could pass a trial while it rejects all producers.
@@ -421,6 +424,7 @@ async fn reconsider(
                 return;
             }
             admission.detail += &format!(", and resumed when broker {successor} took over");
+            admission.ground = Some(Ground::ResumedFollowers);
             AdmissionStep::Replication
         }
         (TrialResult::PartlyStalled(..), _) => {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Gap, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
+use klamm_plan::{Gap, Ground, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
 
 use super::compare::{is_deleting, is_retention};
 use super::find;
@@ -21,6 +21,8 @@ pub struct Admission {
     pub result: AdmissionResult,
     /// The evidence for the decision, or the reason why there is none.
     pub detail: String,
+    /// The part of the detail that a program may test, if it has one.
+    pub ground: Option<Ground>,
     /// The partition of the trial, if the broker should have lost it again but still leads it.
     /// Writes to it fail until the broker is drained or repaired.
     pub stranded: Option<TopicPartition>,
@@ -119,6 +121,7 @@ impl Admission {
             broker,
             result,
             detail: detail.to_string(),
+            ground: None,
             stranded: None,
             step: None,
             warnings: Vec::new(),

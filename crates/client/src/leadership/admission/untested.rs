@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use klamm_plan::Ground;
+
 use super::activity::Silence;
 use crate::ClientError;
 use crate::leadership::read::view::failure_reason;
@@ -46,6 +48,16 @@ impl NoTrial {
         match error {
             ClientError::Unsupported { .. } => Untested::Unsupported.into(),
             error => Self::unread_offsets(Some(failure_reason(&error))),
+        }
+    }
+}
+
+impl Untested {
+    pub(super) fn ground(&self) -> Option<Ground> {
+        match self {
+            Self::Idle(_) => Some(Ground::Idle),
+            Self::Unreachable => Some(Ground::Unreachable),
+            _ => None,
         }
     }
 }

@@ -10,7 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use klamm_plan::{BrokerId, Cluster, Operation, Plan, Refusal, Refusals, State, Unverified};
+use klamm_plan::{
+    BrokerId, Cluster, Operation, Plan, Refusal, Refusals, State, Subject, Unverified,
+};
 
 use super::{Kind, PlanFile, PlanFileError, read, require_regular};
 
@@ -338,7 +340,7 @@ pub(crate) fn unconfirmed_copies(closed: &Refusals) -> Vec<Unverified> {
         .filter(|(_, refusal)| refusal.may_be_compacted);
     compacted
         .map(|(broker, _)| {
-            let subject = format!("that broker {broker} has copied its compacted replicas again");
+            let subject = Subject::CopiedAgain(broker);
             let reason = "it has been restored elsewhere, so this host no longer refuses it";
             Unverified::new(None, subject, reason)
         })

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, Cluster, FindingKind, Obstacle, PartitionId, View};
+use klamm_plan::{BrokerStatus, Cluster, FindingKind, Obstacle, PartitionId, UnverifiedSet, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
@@ -351,6 +351,7 @@ impl Gate {
 /// were made without it. The repair of a bad address or a stale broker is the end of a wait
 /// instead.
 pub(crate) fn keep_unverified(view: &mut View, previous: &View) {
+    let mut known: UnverifiedSet = view.unverified.iter().collect();
     for old in &previous.unverified {
         let is_repaired = old.broker.is_some_and(|id| {
             let was_awaited = previous.brokers.get(&id).is_some_and(|broker| {
@@ -358,7 +359,7 @@ pub(crate) fn keep_unverified(view: &mut View, previous: &View) {
             });
             was_awaited && view.status(id) == Some(BrokerStatus::Responding)
         });
-        if !is_repaired && view.unverified.iter().all(|new| new.subject != old.subject) {
+        if !is_repaired && known.insert(old) {
             view.unverified.push(old.clone());
         }
     }

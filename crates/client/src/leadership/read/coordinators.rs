@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Cluster, Unverified, View};
+use klamm_plan::{Cluster, Subject, Unverified, View};
 use klamm_protocol::messages::describe_groups::DescribeGroupsRequest;
 use klamm_protocol::messages::list_groups::ListGroupsRequest;
 use klamm_protocol::{BrokerId, ErrorCode, SmallString};
@@ -264,8 +264,8 @@ async fn unserved(broker: Admin, mut groups: Groups) -> Result<Groups, ClientErr
 
 fn note(broker: Option<BrokerId>, reason: impl ToString) -> Unverified {
     let subject = match broker {
-        Some(id) => format!("that the group coordinator on broker {id} works"),
-        None => "that the group coordinators work".to_owned(),
+        Some(id) => Subject::Coordinator(id),
+        None => "that the group coordinators work".into(),
     };
     Unverified::new(broker, subject, reason)
 }

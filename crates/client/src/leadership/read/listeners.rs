@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use klamm_net::{Cause, Connection, NetError, ServerVersions, VersionsError};
 use klamm_plan::{
-    BrokerStatus, Listener, ListenerBaseline, ListenerFault, Listeners, Unverified, View,
+    BrokerStatus, Listener, ListenerBaseline, ListenerFault, Listeners, Subject, Unverified, View,
 };
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use klamm_security::{CertificateReport, TlsClient};
@@ -51,7 +51,7 @@ pub(crate) struct Unlisted {
 
 impl Unlisted {
     fn permanent(id: BrokerId, reason: impl ToString) -> Self {
-        let subject = format!("the other listeners of broker {id}");
+        let subject = Subject::OtherListeners(id);
         Self {
             item: Unverified::new(Some(id), subject, reason),
             is_transient: false,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
-    Listener, Listeners, Quorum, Unverified, VoterFault, VoterFaultKind, VoterProbes,
+    Listener, Listeners, Quorum, Subject, Unverified, VoterFault, VoterFaultKind, VoterProbes,
 };
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::task::JoinSet;
@@ -96,7 +96,7 @@ pub(crate) async fn remaining_voters(
     let doubtful = faults
         .into_iter()
         .map(|(id, fault)| {
-            let subject = format!("that controller {id} can vote");
+            let subject = Subject::Vote(id);
             Unverified::new(Some(id), subject, fault.reason)
         })
         .collect();

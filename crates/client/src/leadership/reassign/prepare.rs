@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::{
     BrokerStatus, PartitionId, ReassignmentPlan, ReassignmentSchedule, ScheduleOptions, Unverified,
-    View,
+    UnverifiedSet, View,
 };
 use klamm_protocol::SmallString;
 use tokio::time::Instant;
@@ -46,6 +46,7 @@ impl Reassigner<'_> {
         read_min_isrs(self.admin, &mut self.view, &topics).await?;
 
         self.warnings.clear();
+        self.rate_warnings = Default::default();
         self.unverified.clear();
         Box::pin(self.sort_unfit(&mut targets)).await?;
 
@@ -187,9 +188,14 @@ impl Reassigner<'_> {
     }
 
     pub(super) fn add_unverified(&mut self, items: Vec<Unverified>) {
+        let mut known: UnverifiedSet = self
+            .view
+            .unverified
+            .iter()
+            .chain(&self.unverified)
+            .collect();
         for item in items {
-            let mut known = self.view.unverified.iter().chain(&self.unverified);
-            if known.all(|earlier| earlier.subject != item.subject) {
+            if known.insert(&item) {
                 self.unverified.push(item);
             }
         }

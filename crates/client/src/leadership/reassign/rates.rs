@@ -12,7 +12,20 @@ use crate::leadership::read::view::{Brokers, forwarder};
 const UNMEASURED: &str = "the delay of producers cannot be measured, so the copies run at the full \
                           throttle";
 
+/// What the [warnings](Reassigner::warnings) say about the rates.
+#[derive(Debug, Default)]
+pub(super) struct RateWarnings {
+    lacks_measurements: bool,
+    unraised: BTreeSet<BrokerId>,
+}
+
 impl Reassigner<'_> {
+    /// Returns the brokers for which a [warning](Self::warnings) says that their lowered rate was not
+    /// returned to the throttle.
+    pub fn unraised_rates(&self) -> &BTreeSet<BrokerId> {
+        &self.rate_warnings.unraised
+    }
+
     /// Stops adapting the rates, and returns each one that a run has lowered to its throttle. Call
     /// this after cancelling [`Self::run`], because Kafka continues the copies. Each failure adds a
     /// [warning](Self::warnings).
@@ -73,6 +86,7 @@ impl Reassigner<'_> {
                 None => "the broker is down or faulty".to_owned(),
             };
 
+            self.rate_warnings.unraised.insert(id);
             self.warn(format!(
                 "failed to return the lowered rate of broker {id} to the throttle: {cause}; \
                  repeat this command later"
@@ -108,11 +122,11 @@ impl Reassigner<'_> {
             .throttle
             .observe(&self.view, &self.schedule, &self.foreign_lists);
 
-        let is_known = |warning: &String| warning.starts_with(UNMEASURED);
         let lacks_measurements = state
             .throttle
             .lacks_measurements(self.scheduled_at.elapsed());
-        if lacks_measurements && !self.warnings.iter().any(is_known) {
+        if lacks_measurements && !self.rate_warnings.lacks_measurements {
+            self.rate_warnings.lacks_measurements = true;
             let cause = match &state.failure {
                 Some(failure) => failure,
                 None => {

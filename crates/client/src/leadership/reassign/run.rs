@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, View};
+use klamm_plan::{PartitionId, ReassignmentSchedule, ReassignmentState, UnverifiedSet, View};
 use tokio::time::{Instant, sleep};
 
 use super::{CancelOptions, Cancellation, ReassignError, ReassignEvent, Reassigner};
@@ -170,12 +170,7 @@ impl Reassigner<'_> {
             return Ok(());
         }
 
-        let known_subjects: BTreeSet<_> = self
-            .view
-            .unverified
-            .iter()
-            .map(|item| item.subject.clone())
-            .collect();
+        let known: UnverifiedSet = self.view.unverified.iter().collect();
         self.read_with_replication().await?;
 
         let verified = postcondition::verify(self.admin, &self.view, |name, partition| {
@@ -184,7 +179,7 @@ impl Reassigner<'_> {
         self.inconclusive.extend(verified.await?);
 
         for item in &self.view.unverified {
-            if !known_subjects.contains(&item.subject) {
+            if !known.contains(item) {
                 self.inconclusive.push(item.clone());
             }
         }

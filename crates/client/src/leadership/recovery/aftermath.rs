@@ -424,7 +424,10 @@ mod tests {
             let partition = aftermath.partitions.entry(id.clone()).or_default();
             partition.end_offset = Some(Offset(5));
             aftermath.add_groups(groups_beyond(&admin, &view, &ends).await);
-            let subjects = aftermath.unverified.iter().map(|it| it.subject.as_str());
+            let subjects = aftermath
+                .unverified
+                .iter()
+                .map(|item| item.subject.to_string());
             assert_eq!(Vec::from_iter(subjects), expected);
             assert!(!aftermath.partitions[&id].has_unread_groups);
         }

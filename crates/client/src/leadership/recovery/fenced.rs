@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use klamm_net::Cause;
 use klamm_plan::{
-    BrokerStatus, Cluster, PartitionId, RecoveryObstacle, RecoveryPlan, RecoveryReplica,
+    BrokerStatus, Cluster, PartitionId, RecoveryObstacle, RecoveryPlan, RecoveryReplica, Subject,
     Unverified, View,
 };
 use klamm_protocol::SmallString;
@@ -221,7 +221,7 @@ impl FencedBrokers {
                 Some(Process::Unknown(reason)) => reason,
                 None => "it was fenced during this command",
             };
-            let subject = format!("that broker {id} has stopped");
+            let subject = Subject::Stopped(id);
             replica.unverified_stop = Some(Unverified::new(Some(id), subject, reason));
         }
     }

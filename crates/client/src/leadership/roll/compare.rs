@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, NodeProfile, RollNode, RollPhase, Unverified, View};
+use klamm_plan::{BrokerStatus, NodeProfile, RollNode, RollPhase, Subject, Unverified, View};
 use klamm_protocol::BrokerId;
 
 use super::baseline::{NO_BASELINE, unreadable};
@@ -29,7 +29,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
                     if !self.has_previewed_change(id) {
                         self.roll.plan.record_profile(id, None);
                     }
-                    self.note(id, format!("what the restart changed on node {id}"), reason);
+                    self.note(id, Subject::RestartChanges(id), reason);
                 }
             }
         }
@@ -129,16 +129,15 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
     fn note_unverifiable(&mut self, id: BrokerId, profile: &NodeProfile) {
         if let Some(baseline) = self.node(id).baseline() {
-            for property in self.roll.options.expect.unverifiable(baseline, profile) {
-                let subject = format!("the {property} of node {id}");
+            for subject in self.roll.options.expect.unverifiable(id, baseline, profile) {
                 self.note(id, subject, "Kafka does not report it");
             }
         }
 
-        let hidden = profile.hidden_keys().collect::<Vec<_>>().join(", ");
+        let hidden: Vec<_> = profile.hidden_keys().map(str::to_owned).collect();
         if !hidden.is_empty() && !self.roll.options.expect.is_empty() {
             // The subject names no node, so that nodes with the same keys share one note.
-            let subject = format!("the values of {hidden}");
+            let subject = Subject::HiddenValues(hidden);
             let reason =
                 "Kafka hides secrets and the settings of plugins, so klamm cannot compare them";
             let item = Unverified::new(None, subject, reason);

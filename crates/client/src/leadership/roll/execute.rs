@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use klamm_plan::{
-    Obstacle, Operation, Plan, PlanError, RollNode, RollPhase, Step, Unverified, View,
+    Obstacle, Operation, Plan, PlanError, RollNode, RollPhase, Step, Subject, Unverified, View,
 };
 use klamm_protocol::{ApiKey, BrokerId, ErrorCode};
 use tokio::time::Instant;
@@ -223,7 +223,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         // These results are final, so a strict roll would gain no evidence by stopping.
         let mut notes = Vec::new();
         for &id in &execution.lagging_leaders {
-            let subject = format!("that broker {id} has the latest acks=1 records");
+            let subject = Subject::LatestRecords(id);
             let reason = "all followers of a drained leader were behind";
             notes.push(Unverified::new(Some(id), subject, reason));
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerStatus, RollNode, RollState, StalledLink, Unverified, View};
+use klamm_plan::{BrokerStatus, RollNode, RollState, StalledLink, Subject, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio::task::JoinSet;
@@ -231,7 +231,7 @@ fn is_hidden(node: &RollNode, view: &View) -> bool {
 }
 
 fn possible_crash(id: BrokerId) -> Unverified {
-    let subject = format!("that the process of node {id} has kept running");
+    let subject = Subject::ProcessKeptRunning(id);
     let reason = "a connection to it closed while its fetch session cache was full";
     Unverified::new(Some(id), subject, reason)
 }

@@ -8,7 +8,9 @@
 
 use std::collections::BTreeSet;
 
-use klamm_plan::{ChangeKind, DrainReason, Expectation, Expectations, RollNode, RollPhase};
+use klamm_plan::{
+    ChangeKind, DrainReason, Expectation, Expectations, RollNode, RollPhase, Subject,
+};
 
 use super::exit_proof::{Mark, Probe};
 use super::run::Run;
@@ -135,7 +137,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         } else {
             "klamm has no fetch session by which to recognize the old one"
         };
-        let subject = format!("that node {} has a new process", node.id);
+        let subject = Subject::NewNodeProcess(node.id);
         self.note(node.id, subject, reason);
     }
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState};
+use klamm_plan::{ExternalRestart, RollNode, RollPhase, RollState, Subject};
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -180,7 +180,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
         self.advance(&[id].into(), RollPhase::Starting)?;
 
         if lacks_session {
-            let subject = format!("that broker {id} has a new process");
+            let subject = Subject::NewBrokerProcess(id);
             let reason = "it kept no fetch session, so klamm only saw it disconnect and leave";
             self.note(id, subject, reason);
         }

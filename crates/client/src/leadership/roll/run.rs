@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use klamm_plan::{PartitionId, RollNode, RollPhase, RollState, Unverified, View};
+use klamm_plan::{PartitionId, RollNode, RollPhase, RollState, Subject, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::{Instant, sleep};
 
@@ -154,7 +154,12 @@ impl<'a, 'b, N: FnMut(RollEvent)> Run<'a, 'b, N> {
     }
 
     /// Reports evidence about node `id` that is missing, but that no roll requires.
-    pub(super) fn note(&mut self, id: BrokerId, subject: String, reason: impl ToString) {
+    pub(super) fn note(
+        &mut self,
+        id: BrokerId,
+        subject: impl Into<Subject>,
+        reason: impl ToString,
+    ) {
         let item = Unverified::new(Some(id), subject, reason);
         self.emit(RollEvent::Inconclusive(item));
     }

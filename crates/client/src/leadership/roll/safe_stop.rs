@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use klamm_plan::policy::Overrides;
 use klamm_plan::{
-    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, RollPhase, Unverified, View,
+    Assessment, BrokerStatus, Cause, Finding, PartitionId, RollNode, RollPhase, Subject,
+    Unverified, View,
 };
 use klamm_protocol::BrokerId;
 use tokio::task::JoinSet;
@@ -232,7 +233,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
 
         let watches = self.roll.start_watches(&nodes, view).join_all().await;
         for watch in watches.iter().filter(|watch| !watch.is_reachable) {
-            let subject = format!("that the process of node {} ends", watch.node);
+            let subject = Subject::ProcessEnds(watch.node);
             let reason = "klamm cannot connect to its address, and has only indirect evidence";
             unverified.push(Unverified::new(Some(watch.node), subject, reason));
         }

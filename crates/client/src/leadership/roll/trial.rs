@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use klamm_plan::{
     Cluster, DrainReason, Move, Obstacle, PartitionId, Plan, PlanError, RollNode, RollPhase, Step,
-    Unverified, View, drained_by_order,
+    Subject, Unverified, View, drained_by_order,
 };
 use klamm_protocol::BrokerId;
 
@@ -110,8 +110,9 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
             }
             AdmissionResult::Untested => {
                 self.has_tested_change |= tests_idle && has_begun_trial;
-                let subject = format!("that followers can fetch from broker {id}");
-                self.note(id, subject, admission.detail);
+                let subject = Subject::FollowersFetch(id);
+                let item = Unverified::new(Some(id), subject, admission.detail);
+                self.emit(RollEvent::Inconclusive(item.with_ground(admission.ground)));
                 Ok(())
             }
             AdmissionResult::Failed => Err(self.fail_admission(&admission).into()),

@@ -315,7 +315,7 @@ async fn unclean_recovery_warns_that_starting_brokers_cannot_be_detected_in_zook
     cluster.metadata().brokers.remove(1);
     cluster.metadata().topics[0].partitions[0].leader_id = -1;
     let view = Recovery::read_view(&cluster.admin().await).await.unwrap();
-    let subjects = Vec::from_iter(view.unverified.iter().map(|item| &item.subject));
+    let subjects = Vec::from_iter(view.unverified.iter().map(|item| item.subject.to_string()));
     assert_eq!(subjects, ["that no fenced broker is starting"]);
 }
 

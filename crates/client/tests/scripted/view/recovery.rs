@@ -333,7 +333,10 @@ async fn unclean_election_needs_the_same_confirmation_as_a_recovery() {
 
         let (outcome, unverified) = elect_uncleanly(&cluster, forced).await;
         assert_eq!(outcome, expected);
-        let subjects: Vec<_> = unverified.iter().map(|item| &*item.subject).collect();
+        let subjects: Vec<_> = unverified
+            .iter()
+            .map(|item| item.subject.to_string())
+            .collect();
         assert_eq!(subjects, warnings);
     }
 }

@@ -127,7 +127,11 @@ async fn unreadable_coordinator_is_missing_evidence() {
     let mut f = Fixture::new(&cluster, 3).await;
     assert_eq!(f.run().await, None);
     let subject = "that broker 2 has loaded its consumer groups";
-    assert!(f.plan.unverified().any(|it| it.subject == subject));
+    assert!(
+        f.plan
+            .unverified()
+            .any(|item| item.subject.to_string() == subject)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -321,7 +325,12 @@ async fn full_session_cache_proves_no_restart() {
         f.node().old_session = Some(7);
         assert_eq!(f.run().await, None);
         let subject = "that node 3 has a new process";
-        assert_eq!(f.plan.unverified().any(|it| it.subject == subject), is_full);
+        assert_eq!(
+            f.plan
+                .unverified()
+                .any(|item| item.subject.to_string() == subject),
+            is_full
+        );
     }
 }
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_protocol::BrokerId;
 
 use super::{
-    Action, Condition, NO_BROKER_IS_STARTING, Procedure, Section, Shutdown, Situation, Step,
-    Suspect, failed_broker, leaders, min_isr, offline, partition_of, partitions, replacement, take,
+    Action, Condition, Procedure, Section, Shutdown, Situation, Step, Suspect, failed_broker,
+    leaders, min_isr, offline, partition_of, partitions, replacement, take,
 };
 use crate::view::hang::Hang;
-use crate::{BrokerStatus, Cause, Controllers, Finding, View};
+use crate::{BrokerStatus, Cause, Controllers, Finding, Subject, View};
 
 /// Takes the brokers that are down from `open`. They must have no replica of an offline partition.
 pub(super) fn down(situation: Situation<'_>, open: &mut BTreeSet<Cause>) -> Option<Procedure> {
@@ -29,7 +29,7 @@ pub(super) fn down(situation: Situation<'_>, open: &mut BTreeSet<Cause>) -> Opti
     let may_be_starting = view
         .unverified
         .iter()
-        .any(|item| item.subject == NO_BROKER_IS_STARTING);
+        .any(|item| item.subject == Subject::NoBrokerIsStarting);
     if has_quorum && !may_be_starting {
         let condition = Condition::RunningUnguarded;
         steps.push(step(Action::KillFenced, condition));

@@ -36,8 +36,8 @@ use super::{Assessment, Cause};
 use crate::health::check::{check_partition, is_exposed};
 use crate::view::hang::Hang;
 use crate::{
-    BrokerStatus, Controllers, FindingKind, Partition, PartitionId, PlanError, StalledLink, Topic,
-    Unverified, View,
+    BrokerStatus, Controllers, FindingKind, Partition, PartitionId, PlanError, StalledLink,
+    Subject, Topic, Unverified, View,
 };
 
 impl View {
@@ -269,8 +269,7 @@ impl<'a> Stop<'a> {
             if let Some(broker) = view.brokers.get(&id)
                 && broker.hang() == Some(Hang::Unresponsive)
             {
-                let subject =
-                    format!("that broker {id}'s followers have its latest acks=1 records");
+                let subject = Subject::LatestRecordsOnFollowers(id);
                 unverified.push(Unverified::new(Some(id), subject, &broker.reason));
             }
         }
@@ -301,7 +300,7 @@ impl<'a> Stop<'a> {
         };
 
         view.evidence().links().filter(is_doubtful).map(|link| {
-            let subject = format!("that followers can fetch from broker {}", link.leader);
+            let subject = Subject::FollowersFetch(link.leader);
             Unverified::new(Some(link.leader), subject, link)
         })
     }

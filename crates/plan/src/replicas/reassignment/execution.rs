@@ -11,6 +11,7 @@
 //! - the file removes its leader while a remaining ISR member is faulty, and could be elected.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use klamm_protocol::{BrokerId, SmallString};
 
@@ -46,7 +47,7 @@ pub enum ReassignmentState {
     /// The reassignment is running.
     Running,
     /// The reassignment is running, but cannot finish for this reason.
-    Stuck(String),
+    Stuck(WaitCause),
     /// The partition has the target replicas, all in sync, and a working leader.
     Completed,
     /// The reassignment is neither running nor complete, for this reason.
@@ -57,20 +58,44 @@ pub enum ReassignmentState {
     Deleted,
 }
 
-pub(super) const OLD_REPLICAS_DOWN: &str = "the old replicas are down";
-pub(super) const LEADER_IS_FAULTY: &str = "the leader is faulty";
+/// Why a reassignment is [stuck](ReassignmentState::Stuck).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaitCause {
+    /// This new leader cannot be tested until an old replica returns. If those replicas are lost,
+    /// only a run that forces the broker can finish.
+    OldReplicasDown(BrokerId),
+    /// This successor cannot be tested until the present leader works. A run that forces the broker
+    /// does not wait.
+    UntestedSuccessor(BrokerId),
+    /// The copy cannot be checked against the free space of this broker until the present leader
+    /// works. A run that forces the broker does not wait.
+    UnknownSize(BrokerId),
+    /// A cause on which no decision depends.
+    Other(String),
+}
 
-impl ReassignmentState {
-    /// Whether the partition is stuck because its new leader cannot be tested until an old replica
-    /// returns. If those replicas are lost, only a run that forces the new leader can finish.
-    pub fn awaits_old_replicas(&self) -> bool {
-        matches!(self, Self::Stuck(cause) if cause.ends_with(OLD_REPLICAS_DOWN))
+impl From<String> for WaitCause {
+    fn from(text: String) -> Self {
+        Self::Other(text)
     }
+}
 
-    /// Whether the partition is stuck because a new replica cannot be checked until the present
-    /// leader works. A run that forces the broker of that replica does not wait.
-    pub fn awaits_working_leader(&self) -> bool {
-        matches!(self, Self::Stuck(cause) if cause.starts_with(LEADER_IS_FAULTY))
+impl fmt::Display for WaitCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OldReplicasDown(id) => {
+                write!(f, "broker {id} is untested, and the old replicas are down")
+            }
+            Self::UntestedSuccessor(id) => {
+                write!(f, "the leader is faulty, and broker {id} is untested")
+            }
+            Self::UnknownSize(id) => write!(
+                f,
+                "the leader is faulty, and the copy of unknown size could fill broker {id}"
+            ),
+            Self::Other(text) => f.write_str(text),
+        }
     }
 }
 
@@ -171,7 +196,7 @@ impl Assignment {
             return ReassignmentState::Failed(overruled(&now.replicas));
         }
         if let Some(running) = view.reassignments.get(id) {
-            let obstacle = running.obstacle(view, id);
+            let obstacle = running.obstacle(view, id).map(WaitCause::Other);
             return obstacle.map_or(ReassignmentState::Running, ReassignmentState::Stuck);
         }
 

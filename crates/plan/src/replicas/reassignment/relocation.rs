@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use klamm_protocol::{BrokerId, Uuid};
 
 use crate::view::cluster::id_list;
-use crate::{Assignment, Partition, PartitionId, ReassignmentState, View};
+use crate::{Assignment, Partition, PartitionId, ReassignmentState, View, WaitCause};
 
 #[derive(Clone, Debug)]
 pub(super) struct Relocation {
@@ -24,7 +24,7 @@ pub(super) struct Relocation {
     pub(super) is_in_place: bool,
     pub(super) stage: Stage,
     /// Why the next step has to wait.
-    pub(super) obstacle: Option<String>,
+    pub(super) obstacle: Option<WaitCause>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -53,6 +53,7 @@ use super::relocation::{Relocation, Stage, is_same_set, without};
 use super::window::Windows;
 use crate::{
     PartitionId, PlacementObstacle, ReassignmentJournal, ReassignmentPlan, TemporaryConfig, View,
+    WaitCause,
 };
 
 /// Replica lists by partition.
@@ -241,7 +242,9 @@ impl ReassignmentSchedule {
 
             let running = view.reassignments.get(&relocation.id);
             relocation.obstacle = match (&relocation.stage, running) {
-                (Stage::Copying, Some(running)) => running.obstacle(view, &relocation.id),
+                (Stage::Copying, Some(running)) => {
+                    running.obstacle(view, &relocation.id).map(WaitCause::Other)
+                }
                 // `next_requests` decides this one.
                 (Stage::Waiting, _) => relocation.obstacle.take(),
                 _ => None,

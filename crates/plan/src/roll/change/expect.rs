@@ -8,7 +8,7 @@ use std::str::FromStr;
 use super::security::is_security_key;
 use super::value::{SECRET, UNITS, canonical_key, canonical_value, is_same, shown};
 use super::{Change, ChangeKind, ExpectationError, NodeProfile, SettingSource, release};
-use crate::matches_glob;
+use crate::{BrokerId, Subject, matches_glob};
 
 const WILDCARDS: [char; 2] = ['*', '?'];
 
@@ -145,17 +145,22 @@ impl Expectations {
         })
     }
 
-    /// Names what [`Self::judge`] cannot verify, because the node does not report it.
-    pub fn unverifiable(&self, before: &NodeProfile, after: &NodeProfile) -> Vec<&'static str> {
+    /// Names what [`Self::judge`] cannot verify, because `node` does not report it.
+    pub fn unverifiable(
+        &self,
+        node: BrokerId,
+        before: &NodeProfile,
+        after: &NodeProfile,
+    ) -> Vec<Subject> {
         let mut subjects = Vec::new();
         if self.releases().any(|release| after.runs(release).is_none()) {
-            subjects.push("release");
+            subjects.push(Subject::Release(node));
         }
 
         let keeps_directory = !self.is_empty() && !self.0.contains(&Expectation::Directory);
         let has_directory_ids = before.directory_id.is_some() && after.directory_id.is_some();
         if keeps_directory && !has_directory_ids {
-            subjects.push("directory id");
+            subjects.push(Subject::DirectoryId(node));
         }
 
         subjects

@@ -15,7 +15,7 @@ use klamm_protocol::BrokerId;
 
 use super::lag::Progress;
 use super::{LagExplanation, LagTracker, ReplicaLag, StalledLink};
-use crate::{BrokerStatus, Unverified, View};
+use crate::{BrokerStatus, Subject, Unverified, View};
 
 impl LagTracker {
     /// Records the diagnosis in `view`, whose metadata must be no older than the last sample.
@@ -170,7 +170,7 @@ impl LagTracker {
             .collect();
 
         for (id, lag) in example_by_follower {
-            let subject = format!("that broker {id} replicates");
+            let subject = Subject::Replicates(id);
             let unverified = Unverified::new(Some(id), subject, self.describe(lag));
             view.unverified.push(unverified);
         }

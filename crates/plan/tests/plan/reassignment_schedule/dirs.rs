@@ -201,7 +201,7 @@ fn move_that_outlasts_its_run_says_that_it_was_cancelled() {
     run.observe(1);
     let state = run.state(2);
     assert!(
-        matches!(&state, ReassignmentState::Stuck(cause) if cause.contains("longer --wait")),
+        matches!(&state, ReassignmentState::Stuck(cause) if cause.to_string().contains("longer --wait")),
         "{state:?}"
     );
 }

@@ -101,7 +101,7 @@ impl Summary {
             let id = (row.topic.as_str().into(), row.partition);
             (row.result, row.detail) = match report.partitions[&id].clone() {
                 ReassignmentState::Completed => ("completed", None),
-                ReassignmentState::Stuck(cause) => ("stuck", Some(cause)),
+                ReassignmentState::Stuck(cause) => ("stuck", Some(cause.to_string())),
                 ReassignmentState::Failed(cause) => ("failed", Some(cause)),
                 ReassignmentState::Deleted => ("deleted", None),
                 ReassignmentState::Waiting => ("pending", None),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_plan::policy::Evidence;
-use klamm_plan::{BrokerStatus, Partition, Refusals, Unverified, View};
+use klamm_plan::{BrokerStatus, Partition, Refusals, Subject, Unverified, View};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
@@ -260,6 +260,6 @@ pub(crate) fn unverified(broker: BrokerId, report: &LogReport) -> Option<(Eviden
         }
     };
 
-    let subject = format!("that broker {broker} has deleted no retained records");
+    let subject = Subject::RetainedRecords(broker);
     Some((evidence, Unverified::new(Some(broker), subject, reason)))
 }

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use klamm_plan::{Cluster, Move, PartitionId, Plan, Refusal, Unverified, drained_by_order};
+use klamm_plan::{Cluster, Ground, Move, PartitionId, Plan, Refusal, Unverified, drained_by_order};
 
 use super::{Election, Selection};
 use crate::leadership::admission::{DrainRecord, Policy};
@@ -231,6 +231,10 @@ impl Election<'_> {
 
                 let detail = format!("an earlier run has {detail}, and it has not been restored");
                 let mut refusal = Admission::new(broker, result, detail);
+                let evidence = plan.refusals().get(broker);
+                if evidence.is_some_and(|evidence| !evidence.failed_trial) {
+                    refusal.ground = Some(Ground::Demoted);
+                }
                 refusal.saved_in = Some(options.drain_files.name_of(&path, &plan));
                 list.push(refusal);
             }

@@ -4,10 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::advice::NO_BROKER_IS_STARTING;
 use klamm_plan::{
-    Obstacle, Partition, PartitionId, RecoveryPlan, RecoveryReplica, ReplicaState, UncleanObstacle,
-    Unverified, View,
+    Obstacle, Partition, PartitionId, RecoveryPlan, RecoveryReplica, ReplicaState, Subject,
+    UncleanObstacle, Unverified, View,
 };
 use klamm_protocol::SmallString;
 
@@ -287,7 +286,7 @@ impl ReplicaComparison {
         let unknown_starts = view
             .unverified
             .iter()
-            .find(|item| item.subject == NO_BROKER_IS_STARTING);
+            .find(|item| item.subject == Subject::NoBrokerIsStarting);
 
         for replica in &plan.replicas {
             if let Some(stop) = &replica.unverified_stop

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{Unverified, View};
+use klamm_plan::{Unverified, UnverifiedSet, View};
 use klamm_protocol::{LeaderEpoch, Uuid};
 use tokio::time::Instant;
 
@@ -119,11 +119,8 @@ pub(super) fn record_probes(
             Probe::Unverified(reason) => {
                 let leader = partition.and_then(|partition| partition.preferred_leader());
                 let item = unverified_leader(leader, &reason);
-                if view
-                    .unverified
-                    .iter()
-                    .all(|known| known.subject != item.subject)
-                {
+                let known: UnverifiedSet = view.unverified.iter().collect();
+                if !known.contains(&item) {
                     view.unverified.push(item);
                     needs_view = true;
                 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
-use klamm_plan::{BrokerState, Unverified, View};
+use klamm_plan::{BrokerState, Subject, Unverified, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 
 use super::brokers::Brokers;
@@ -98,7 +98,7 @@ pub(super) async fn verify(admin: &Admin, view: &View) -> Identities {
                 failures.insert(id, Failure::misdirected(reason));
             }
             Identity::NoResponse(reason) | Identity::Unknown(reason) => {
-                let subject = format!("that {address} is broker {id}");
+                let subject = Subject::Identity(id, address.to_string());
                 identities
                     .unverified
                     .push(Unverified::new(Some(id), subject, reason));

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, Cluster, Difference, Subject, Unverified, View};
 use klamm_protocol::BrokerId;
 use tokio::time::sleep_until;
 
@@ -355,7 +355,7 @@ impl<'a> MetadataReader<'a> {
                 broker.clone_from(fault);
             }
             if broker.status == BrokerStatus::Unreachable {
-                let subject = format!("that broker {id} serves requests");
+                let subject = Subject::ServesRequests(id);
                 view.unverified
                     .push(Unverified::new(Some(id), subject, &broker.reason));
             }

@@ -21,10 +21,16 @@ use crate::{
 /// factor. No API reports that rule or the release itself.
 const CAPPING_PRODUCE_VERSION: i16 = 10;
 
-const DENIED: &str = "this user lacks DESCRIBE_CONFIGS on the topic";
-
 /// A topic's min ISR, or the reason why it is unknown.
-type Value = Result<MinIsr, String>;
+type Value = Result<MinIsr, Unread>;
+
+#[derive(Clone, Debug, thiserror::Error)]
+enum Unread {
+    #[error("this user lacks DESCRIBE_CONFIGS on the topic")]
+    Denied,
+    #[error("{0}")]
+    Failed(String),
+}
 
 /// The value of each existing topic.
 type Values = BTreeMap<SmallString, Value>;
@@ -61,12 +67,12 @@ pub(crate) async fn read_permitted_min_isrs(
 ) -> Result<BTreeMap<SmallString, LeadershipError>, LeadershipError> {
     let mut view = View::new(cluster.clone());
     let names = cluster.topics.keys().cloned().collect();
-    read_topics(&Brokers::responding(admin, &view), &mut view, names).await?;
+    let unread = read_topics(&Brokers::responding(admin, &view), &mut view, names).await?;
 
     let mut denials = BTreeMap::new();
-    for (name, reason) in view.min_isr_errors {
+    for (name, reason) in unread {
         let error = LeadershipError::unreadable(format!("{MIN_ISR} of topic {name}"), &reason);
-        if reason != DENIED {
+        if !matches!(reason, Unread::Denied) {
             return Err(error);
         }
         denials.insert(name, error);
@@ -122,7 +128,7 @@ pub(super) async fn read(
         .filter(|name| (query.is_checked)(name))
         .cloned()
         .collect();
-    read_topics(brokers, view, names).await
+    read_topics(brokers, view, names).await.map(drop)
 }
 
 /// Gives every topic the brokers' defaults. They are capped at the replication factor on every
@@ -149,15 +155,17 @@ fn assume_defaults(view: &mut View) {
     view.assumes_default_min_isr = true;
 }
 
+/// Records the results in `view`, and returns the topics that could not be read.
 async fn read_topics(
     brokers: &Brokers<'_>,
     view: &mut View,
     names: Vec<SmallString>,
-) -> Result<(), ClientError> {
+) -> Result<BTreeMap<SmallString, Unread>, ClientError> {
     let first = describe(&brokers.forwarder(), &names).await?;
     let open = Arc::new(OpenTopics::new(names, &first));
     let by_broker = describe_on_each_broker(brokers, &open, view).await;
 
+    let mut unread = BTreeMap::new();
     for (name, topic) in &mut view.cluster.topics {
         let first_value = first.get(name);
         let group = match first_value {
@@ -175,14 +183,15 @@ async fn read_topics(
             match result {
                 Ok(MinIsr::Own(value) | MinIsr::Inherited(value)) => values.push((source, *value)),
                 Err(error) => {
-                    view.min_isr_errors.insert(name.clone(), error.clone());
+                    view.min_isr_errors.insert(name.clone(), error.to_string());
+                    unread.insert(name.clone(), error.clone());
                 }
             }
         }
         set_min_isr(topic, &values);
     }
 
-    Ok(())
+    Ok(unread)
 }
 
 /// Returns each broker's values for the `open` topics. Records in `view` which brokers failed, and
@@ -329,11 +338,11 @@ async fn describe(admin: &Admin, topics: &[SmallString]) -> Result<Values, Clien
                 Ok(configs) => configs
                     .get(MIN_ISR)
                     .and_then(parse)
-                    .ok_or_else(|| "the response has no valid value".to_owned()),
+                    .ok_or_else(|| Unread::Failed("the response has no valid value".to_owned())),
                 Err(error) => match error.code {
                     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => continue,
-                    ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(DENIED.to_owned()),
-                    _ => Err(error.to_string()),
+                    ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(Unread::Denied),
+                    _ => Err(Unread::Failed(error.to_string())),
                 },
             };
             values.insert(resource.name, value);

@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use klamm_plan::{PartitionId, View};
+use klamm_plan::{PartitionId, UnverifiedSet, View};
 use klamm_protocol::{BrokerId, ErrorCode};
 use tokio::time::Instant;
 
@@ -248,9 +248,9 @@ fn changed_brokers(before: &View, after: &View) -> BTreeSet<BrokerId> {
         .filter(|&id| before.status(id) != after.status(id))
         .collect();
 
-    let known: BTreeSet<_> = before.unverified.iter().map(|item| &item.subject).collect();
+    let known: UnverifiedSet = before.unverified.iter().collect();
     for item in &after.unverified {
-        if !known.contains(&item.subject) {
+        if !known.contains(item) {
             changed.extend(item.broker);
         }
     }

@@ -11,7 +11,7 @@ mod shrinks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use klamm_plan::{BrokerState, BrokerStatus, LagTracker, Partition, Unverified, View};
+use klamm_plan::{BrokerState, BrokerStatus, LagTracker, Partition, Subject, Unverified, View};
 use klamm_protocol::{BrokerId, SmallString};
 use tokio::time::{Instant, sleep_until};
 
@@ -316,5 +316,5 @@ fn unsampled_brokers(view: &View) -> Vec<Unverified> {
 }
 
 fn not_verified(id: BrokerId, reason: impl ToString) -> Unverified {
-    Unverified::new(Some(id), format!("that broker {id} replicates"), reason)
+    Unverified::new(Some(id), Subject::Replicates(id), reason)
 }

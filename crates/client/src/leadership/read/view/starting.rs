@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_plan::advice::NO_BROKER_IS_STARTING;
-use klamm_plan::{Unverified, View};
+use klamm_plan::{Subject, Unverified, View};
 
 use super::brokers::{Brokers, forwarder};
 use super::quorum::{QuorumWatch, describe, fetch_age, find_replica};
@@ -32,7 +31,7 @@ pub(crate) async fn find_starting(admin: &Admin, view: &mut View) -> bool {
         let quorum = match describe_with_timestamps(&forwarder).await {
             Ok(quorum) => quorum,
             Err(unknown) => {
-                let missing = Unverified::new(None, NO_BROKER_IS_STARTING, unknown.reason);
+                let missing = Unverified::new(None, Subject::NoBrokerIsStarting, unknown.reason);
                 view.unverified.push(missing);
                 return unknown.is_ruled_out;
             }
@@ -64,7 +63,7 @@ pub(crate) async fn retry_find_starting(admin: &Admin, view: &mut View) -> bool 
     let admin = Admin { client };
 
     view.unverified
-        .retain(|item| item.subject != NO_BROKER_IS_STARTING);
+        .retain(|item| item.subject != Subject::NoBrokerIsStarting);
     Brokers::responding(&admin, view).find_forwarders().await;
     find_starting(&admin, view).await
 }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{ListenerFault, Listeners, RollNode, Unverified};
+use klamm_plan::{ListenerFault, Listeners, RollNode, Subject, Unverified};
 use klamm_protocol::BrokerId;
 
 use super::{
@@ -108,7 +108,7 @@ impl Roll<'_> {
     }
 
     async fn compare_voter_listeners(&self, id: BrokerId) -> Result<Vec<Unverified>, Rejection> {
-        let subject = format!("the controller listener of node {id}");
+        let subject = Subject::ControllerListener(id);
         let baseline = &self.plan.voter_listeners;
         if baseline.of(id).is_none() {
             let reason = "klamm could not connect to it before the roll";

@@ -48,7 +48,10 @@ async fn retention_is_compared_through_the_topic() {
         assert_eq!(successors.any(Admission::deletes_as_follower), is_harmful);
         let unverified = &outcome.assessment.unverified;
         assert!(
-            unverified[0].subject.starts_with("the record limits of"),
+            unverified[0]
+                .subject
+                .to_string()
+                .starts_with("the record limits of"),
             "{unverified:?}"
         );
         assert_eq!(is_admitted(&cluster).await, !is_harmful);
@@ -103,6 +106,7 @@ async fn zookeeper_mode_reads_no_further_topic_configs() {
     assert!(
         outcome.assessment.unverified[0]
             .subject
+            .to_string()
             .contains("the retention")
     );
     preview(&cluster, false).await;

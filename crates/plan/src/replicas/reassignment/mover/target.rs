@@ -130,7 +130,7 @@ impl Target {
             (Stage::Overruled, _) => ReassignmentState::Failed(
                 "the move between log directories was cancelled or replaced".to_owned(),
             ),
-            (_, Some(cause)) => ReassignmentState::Stuck(cause.clone()),
+            (_, Some(cause)) => ReassignmentState::Stuck(cause.clone().into()),
             _ if self.is_pending() => ReassignmentState::Waiting,
             _ => ReassignmentState::Running,
         }

@@ -10,7 +10,7 @@ use super::focus::is_current;
 use super::{Lists, ReassignmentSchedule};
 use crate::TemporaryConfig::{Cordon, DirRate, FollowerRate, FollowerReplicas, LeaderRate};
 use crate::replicas::reassignment::execution::{
-    LEADER_IS_FAULTY, is_writable, require_successors, validate,
+    WaitCause, is_writable, require_successors, validate,
 };
 use crate::replicas::reassignment::meter::{Meter, is_internal};
 use crate::replicas::reassignment::mover::Mover;
@@ -96,6 +96,7 @@ impl ReassignmentSchedule {
             let is_direct = direct.contains(&relocation.target[0]);
             relocation.obstacle =
                 start_obstacle(view, relocation, now, is_direct, &unwritable_topics)
+                    .map(WaitCause::Other)
                     .or_else(|| size_obstacle(view, relocation, now, &self.forced));
             if relocation.obstacle.is_some() {
                 continue;
@@ -108,7 +109,7 @@ impl ReassignmentSchedule {
             let dirs = match chosen {
                 Ok(dirs) => dirs,
                 Err((broker, cause)) => {
-                    relocation.obstacle = Some(cause);
+                    relocation.obstacle = Some(cause.into());
                     short_of_space.push((relocation.id.clone(), broker));
                     continue;
                 }
@@ -364,7 +365,7 @@ impl ReassignmentSchedule {
                 && let Some(relocation) = self.relocations.get_mut(&id)
                 && let Some(cause) = relocation.obstacle.take()
             {
-                relocation.stage = Stage::Failed(cause);
+                relocation.stage = Stage::Failed(cause.to_string());
             }
         }
     }
@@ -427,7 +428,7 @@ fn size_obstacle(
     relocation: &Relocation,
     now: &Partition,
     forced: &BTreeSet<BrokerId>,
-) -> Option<String> {
+) -> Option<WaitCause> {
     if !view.needs_new_leader(now) || view.is_size_known(&relocation.id, now) {
         return None;
     }
@@ -437,9 +438,7 @@ fn size_obstacle(
         !forced.contains(id) && dirs.any(|dir| dir.usable_bytes.is_some())
     };
     let broker = relocation.adding(view).into_iter().find(is_measured)?;
-    Some(format!(
-        "{LEADER_IS_FAULTY}, and the copy of unknown size could fill broker {broker}"
-    ))
+    Some(WaitCause::UnknownSize(broker))
 }
 
 /// Returns the list that starts a copy, for a preferred leader that may be untested.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 use super::{ReassignmentSchedule, ScheduleOptions};
-use crate::replicas::reassignment::execution::{LEADER_IS_FAULTY, OLD_REPLICAS_DOWN};
+use crate::replicas::reassignment::execution::WaitCause;
 use crate::replicas::reassignment::fault;
 use crate::replicas::reassignment::meter::is_internal;
 use crate::replicas::reassignment::relocation::{Relocation, Stage};
@@ -57,7 +57,7 @@ enum Action {
     HandOver(BrokerId),
     /// Requests this list.
     Remove(Vec<BrokerId>),
-    Wait(String),
+    Wait(WaitCause),
 }
 
 impl ReassignmentSchedule {
@@ -340,13 +340,13 @@ impl ReassignmentSchedule {
         trusted: &BTreeSet<BrokerId>,
     ) -> Action {
         if now.is_offline() {
-            return Action::Wait("the partition is offline".to_owned());
+            return Action::Wait("the partition is offline".to_owned().into());
         }
 
         let first = relocation.target[0];
         if relocation.stage == Stage::Misordered {
             return match replica_obstacle(view, now, first) {
-                Some(cause) => Action::Wait(cause),
+                Some(cause) => Action::Wait(cause.into()),
                 None => hand_over_to(view, now, first, trusted),
             };
         }
@@ -367,7 +367,7 @@ impl ReassignmentSchedule {
         // The old replicas stay until every target replica works.
         for &id in &relocation.target {
             if let Some(cause) = replica_obstacle(view, now, id) {
-                return Action::Wait(cause);
+                return Action::Wait(cause.into());
             }
         }
 
@@ -382,7 +382,7 @@ impl ReassignmentSchedule {
             None => link.partitions.contains(&relocation.id),
         });
         if let Some(link) = stall {
-            return Action::Wait(link.to_string());
+            return Action::Wait(link.to_string().into());
         }
 
         // A broker that was cordoned since the copy began must leave before any hand-over.
@@ -434,9 +434,7 @@ fn hand_over_to(
 ) -> Action {
     // The successor of a faulty leader is elected without an admission.
     if view.needs_new_leader(now) && !trusted.contains(&successor) {
-        return Action::Wait(format!(
-            "{LEADER_IS_FAULTY}, and broker {successor} is untested"
-        ));
+        return Action::Wait(WaitCause::UntestedSuccessor(successor));
     }
     Action::HandOver(successor)
 }
@@ -465,16 +463,13 @@ fn hand_back(
     }
 
     if !online.is_empty() {
-        return Some(Action::Wait(format!(
-            "no old replica follows broker {leader}"
-        )));
+        let cause = format!("no old replica follows broker {leader}");
+        return Some(Action::Wait(cause.into()));
     }
     if relocation.is_undo {
         return None;
     }
-    Some(Action::Wait(format!(
-        "broker {leader} is untested, and {OLD_REPLICAS_DOWN}"
-    )))
+    Some(Action::Wait(WaitCause::OldReplicasDown(leader)))
 }
 
 /// Explains why a replica can neither become the leader nor replace another replica, if so.

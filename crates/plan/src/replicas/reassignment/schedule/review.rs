@@ -8,7 +8,7 @@ use super::ReassignmentSchedule;
 use crate::replicas::reassignment::mover::Mover;
 use crate::replicas::reassignment::relocation::{Relocation, Stage, without};
 use crate::{
-    Assignment, PartitionId, ReassignmentPlan, ReassignmentState, Unverified, View,
+    Assignment, PartitionId, ReassignmentPlan, ReassignmentState, Subject, Unverified, View,
     drained_by_order,
 };
 
@@ -109,7 +109,7 @@ impl ReassignmentSchedule {
         }
 
         let unverified = cordoned.into_iter().map(|id| {
-            let subject = format!("that the new leaders of broker {id}'s partitions work");
+            let subject = Subject::SuccessorsOfCordoned(id);
             let reason = "Kafka rejects every replica list with a cordoned broker, and some have \
                           no other in-sync replica, so the controller elects their leaders without \
                           a trial; uncordon the broker to avoid that";
@@ -140,7 +140,7 @@ impl ReassignmentSchedule {
         counts.retain(|id, count| *count <= TRIAL_PARTITIONS && !proven.contains(id));
 
         let unverified = counts.into_keys().map(|id| {
-            let subject = format!("that broker {id} accepts records");
+            let subject = Subject::AcceptsRecords(id);
             let reason = "it leads only partitions with surplus replicas, as after an interrupted \
                           trial; if a journal was lost, check their producers";
             Unverified::new(Some(id), subject, reason)
