@@ -24,7 +24,6 @@ mod event;
 mod file;
 mod gaps;
 mod moves;
-mod pacing;
 mod pending;
 mod plan_run;
 mod poll;
@@ -55,13 +54,14 @@ pub use file::reassignment::ReassignmentJournalFile;
 pub use file::{JournalFile, PlanFile, PlanFileError, RollFile};
 pub use gaps::{GapList, find_unfit, list_gaps};
 pub use klamm_plan as plan;
+pub use klamm_plan::pacing::Pacing;
 pub use moves::batched::WaveOptions;
 pub use moves::drain::Drain;
 pub use moves::election::{Election, ReplicaComparison, Selected, Selection, WholeCluster};
+pub use moves::estimate_paced_time;
 pub use moves::execution::Execution;
 pub use moves::handover::{DrainDeadline, Handover};
 pub use moves::plan::{ExecuteOptions, Executor};
-pub use pacing::Pacing;
 pub use pending::{PendingChange, pending_change};
 pub use plan_run::{
     Activity, BalanceRequest, BalanceWeight, DrainRequest, LogDirError, Notice, PlanFailure,

@@ -21,10 +21,12 @@
 //! # Ok::<(), klamm_plan::PlanError>(())
 //! ```
 
+pub mod admission;
 mod error;
 mod glob;
 mod health;
 mod leaders;
+pub mod pacing;
 mod recovery;
 mod replicas;
 mod roll;

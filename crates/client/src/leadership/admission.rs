@@ -23,8 +23,10 @@
 //! | Settings | It would delete or reject records that the present leaders keep | `compare` |
 //! | Logs | It may have compacted its logs. A gap refuses only its replica | `compare` |
 //! | Listeners | A listener that works on the present leaders stays broken | `compare` |
-//! | Replication | Its followers stall while it leads one partition | `trial`, `judge` |
-//! | Producers | A steady partition receives no record | `examine`, `steady`, `past` |
+//! | Replication | Its followers stall while it leads one partition | `trial` |
+//! | Producers | A steady partition receives no record | `examine`, `past` |
+//!
+//! These modules read and elect. [`klamm_plan::admission`] has the decisions that need no request.
 //!
 //! `watch` reads the broker's log ends, and `activity` decides whether they prove it idle.
 //! `search` chooses the partition of the trial, and `examine` elects and watches it. Unless the
@@ -37,14 +39,12 @@ mod compare;
 mod drains;
 mod examine;
 pub(super) mod followers;
-mod judge;
 mod past;
 mod result;
 mod sample;
 mod screen;
 mod search;
 pub(super) mod standing;
-mod steady;
 mod take_back;
 mod terms;
 mod transactions;
@@ -54,6 +54,9 @@ mod watch;
 
 use std::time::Duration;
 
+pub use klamm_plan::admission::AdmissionStep;
+pub(super) use klamm_plan::admission::MAX_GAP;
+use klamm_plan::admission::Traffic;
 use klamm_plan::{Cluster, Ground, Partition, View};
 
 use self::compare::compare_listeners;
@@ -62,19 +65,20 @@ pub(super) use self::compare::defaults::{find_short_retentions, retain_inherited
 pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, logs, relaxes_limit};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
-pub use self::result::{Admission, AdmissionResult, AdmissionStep, Deferral};
+pub use self::result::{Admission, AdmissionResult, Deferral};
 pub(super) use self::screen::{
     Incoming, RETRY_PAUSE, incoming, incoming_of, is_comparable, is_in_outage, screen,
     screen_settings, split_by_urgency, successors,
 };
-use self::search::{Search, Traffic};
-pub(super) use self::steady::MAX_GAP;
+use self::search::Search;
 pub(super) use self::terms::{Policy, Replicas, Terms, passed_replicas};
 pub(super) use self::trial::Trial;
 use self::untested::NoTrial;
 pub(super) use self::watch::TrafficWatch;
 use crate::leadership::LeadershipError;
 use crate::{Admin, BrokerId, TopicPartition};
+
+type SteadyProof = klamm_plan::admission::SteadyProof<TopicPartition>;
 
 /// A broker that is to be given leadership, and the terms of its admission.
 pub(super) struct Candidate {

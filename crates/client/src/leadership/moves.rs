@@ -17,7 +17,10 @@ mod screening;
 
 use klamm_plan::{Cluster, Move, Partition};
 
+pub use self::paced::estimate_paced_time;
 use crate::TopicPartition;
+
+pub(super) type LeaderChange = klamm_plan::pacing::LeaderChange<TopicPartition>;
 
 pub(super) fn find<'a>(cluster: &'a Cluster, id: &TopicPartition) -> Option<&'a Partition> {
     cluster.partition(&id.topic, id.partition.0)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use klamm_client::leadership::Pacing;
+use klamm_client::leadership::{Pacing, estimate_paced_time};
 use klamm_client::{Admin, BrokerId};
 use klamm_plan::{Cluster, View};
 
@@ -60,7 +60,7 @@ pub(crate) async fn show_paced_time(
     after: &Cluster,
     out: &Output,
 ) {
-    let time = Pacing::estimate(admin, view, before, after).await;
+    let time = estimate_paced_time(admin, view, before, after).await;
     if !time.is_zero() {
         out.talk(&format!(
             "The paced elections would take {}, apart from any trial of a new leader.",

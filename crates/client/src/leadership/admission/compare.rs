@@ -3,22 +3,21 @@
 
 pub(crate) mod defaults;
 mod effective;
-mod finding;
 mod listeners;
 pub(crate) mod logs;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use klamm_plan::admission::{Finding, Part};
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusal, Refusals, Unfit, View};
 use klamm_protocol::SmallString;
 
-pub(crate) use self::finding::{Finding, Part};
 pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
 use super::{Admission, AdmissionResult, AdmissionStep, Deferral, Incoming, Policy, find};
 use crate::leadership::file::drains::unconfirmed_copies;
-use crate::leadership::{DrainFile, boxed};
+use crate::leadership::{DrainFile, boxed, topic_partition};
 use crate::{Admin, BrokerId, TopicPartition};
 
 /// What the compared brokers are about to become.
@@ -232,7 +231,7 @@ impl Comparison {
                 admission.gaps.clone_from(gaps);
             } else {
                 if let Finding::Compacted { replicas, .. } = finding {
-                    admission.compacted.clone_from(replicas);
+                    admission.compacted = replicas.iter().map(topic_partition).collect();
                 }
                 grounds.push(finding);
             }
@@ -287,8 +286,9 @@ impl Comparison {
             };
 
             for (name, peer) in self.peers.get(&broker).into_iter().flatten() {
-                if finding.concerns(name, *peer) {
-                    unfit.insert((name.topic.clone(), name.partition.0), broker, evidence);
+                let partition = (name.topic.clone(), name.partition.0);
+                if finding.concerns(&partition, *peer) {
+                    unfit.insert(partition, broker, evidence);
                 }
             }
         }

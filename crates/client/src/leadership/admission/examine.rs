@@ -32,12 +32,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::LONG_SILENCE;
 use super::search::{PERIOD, Search};
-use super::steady::SteadyProof;
 use super::take_back::{TakeBack, take_back};
 use super::trial::{Limits, Trial, TrialResult, pause};
 use super::untested::{NoTrial, Untested};
 use super::{
-    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, Policy, Progress, Traffic,
+    Admission, AdmissionResult, AdmissionStep, Candidate, Command, Doubt, Policy, Progress,
+    SteadyProof, Traffic,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{LeadershipError, boxed};

@@ -11,8 +11,8 @@
 
 use klamm_protocol::Offset;
 
+use super::MAX_GAP;
 use super::sample::Replica;
-use super::steady::MAX_GAP;
 use crate::ReplicaOffsetKind::FirstSince;
 use crate::{PartitionError, TopicPartition};
 

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use klamm_plan::admission::AdmissionStep;
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{Gap, Ground, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
 
@@ -75,25 +76,6 @@ pub enum Deferral {
     Unfinished,
     /// Something other than the broker may have disturbed its trial.
     Disturbed,
-}
-
-/// A step of an [`Admission`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AdmissionStep {
-    /// The broker must not delete or reject records that the present leaders keep or accept.
-    Settings,
-    /// The broker must respond on the listeners that work on the present leaders.
-    Listeners,
-    /// The broker's followers must fetch from it.
-    Replication,
-    /// A partition that was written steadily must still receive records under the broker.
-    Producers,
-    /// The broker must have no [recorded compaction](klamm_plan::Refusals), and its replica no
-    /// [`Gap`].
-    Logs,
-    /// No [default file](crate::leadership::DrainFiles) may record a failed trial of the broker.
-    EarlierTrial,
 }
 
 /// The decision of an [`Admission`].
@@ -344,20 +326,6 @@ impl AdmissionResult {
             Self::Failed => "failed",
             Self::Drained => "drained",
             Self::Compared => "compared",
-        }
-    }
-}
-
-impl AdmissionStep {
-    /// Returns a stable identifier for use in reports, such as `settings`.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Settings => "settings",
-            Self::Listeners => "listeners",
-            Self::Replication => "replication",
-            Self::Producers => "producers",
-            Self::Logs => "logs",
-            Self::EarlierTrial => "earlier_trial",
         }
     }
 }

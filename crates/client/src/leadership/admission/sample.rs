@@ -1,15 +1,15 @@
 //! Reads the state of a trial's partition from its replicas.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_plan::View;
+use klamm_plan::admission::{MAX_GAP, Sample};
 use klamm_protocol::{BrokerId, ErrorCode, Offset};
 use tokio::task::JoinSet;
 
 use super::activity::Offsets;
 use super::find;
-use super::steady::MAX_GAP;
 use crate::ReplicaOffsetKind::{self, FirstSince, HighWatermark, LogEnd};
 use crate::leadership::clock::ClusterClock;
 use crate::leadership::observe;
@@ -21,17 +21,6 @@ use crate::{
 };
 
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The state of a partition, according to its leader and its followers.
-pub(super) struct Sample {
-    pub(super) replicas: Vec<BrokerId>,
-    pub(super) isr: BTreeSet<BrokerId>,
-    /// `None` while it is below the offset at which the leader's epoch began.
-    pub(super) high_watermark: Option<Offset>,
-    pub(super) log_end: Offset,
-    /// The log end offset of each live follower that responded, and knows of the election.
-    pub(super) followers: BTreeMap<BrokerId, Offset>,
-}
 
 /// A client for one broker.
 #[derive(Clone)]

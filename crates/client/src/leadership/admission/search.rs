@@ -4,7 +4,7 @@
 //! The search reads the candidate's log ends until its [`State`] is known. The first partition is
 //! one that has just grown. Only an application's topic without transactions shows that a leader
 //! accepts producers, so the search waits while such a topic may only be pausing. The second
-//! partition must be [steady](super::steady).
+//! partition must be [steady](klamm_plan::admission::SteadyProof).
 //!
 //! A failed read is repeated, and a partition is chosen only after 20 s without an error. One that
 //! was deleted or reassigned meanwhile is ignored. After 30 s, or without contact to the broker,
@@ -19,23 +19,13 @@ use tokio::time::{Instant, sleep};
 
 use super::activity::{Growth, Offsets, State, growth};
 use super::sample::Replica;
-use super::steady::{MAX_GAP, SteadyProof};
 use super::transactions::InspectedTopics;
 use super::untested::{NoTrial, Untested};
-use super::{Candidate, TrafficWatch, find};
+use super::{Candidate, MAX_GAP, SteadyProof, Traffic, TrafficWatch, find};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::forwarder;
 use crate::raw::Route;
 use crate::{Admin, BrokerId, TopicPartition, TopicSelection};
-
-/// How a partition was written just before its election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Traffic {
-    Idle,
-    Written,
-    /// It was proven steady, so silence after the election counts against the leader.
-    Steady,
-}
 
 /// The time between two readings of the log ends, after the first quick ones.
 pub(super) const PERIOD: Duration = Duration::from_secs(1);
@@ -82,6 +72,8 @@ pub(super) struct Search {
     topics: InspectedTopics,
     /// When the search for a steady partition was first hindered.
     hindered_at: Option<Instant>,
+    /// The origin of the times in a [`SteadyProof`].
+    origin: Instant,
 }
 
 impl Search {
@@ -111,6 +103,7 @@ impl Search {
             failure: None,
             topics: InspectedTopics::default(),
             hindered_at: None,
+            origin: Instant::now(),
         };
         search.find_written(admin).await?;
         Ok(search)
@@ -205,7 +198,9 @@ impl Search {
             self.hinder(&failure)?;
         }
 
-        let steady = proof.record(sent_at..Instant::now(), &ends.unwrap_or_default());
+        let ends = ends.unwrap_or_default();
+        let end_of = |name: &TopicPartition| ends.get(name)?.as_ref().ok().copied();
+        let steady = proof.record(sent_at - self.origin..self.origin.elapsed(), end_of);
         if let Some(name) = proof.chosen()
             && !self.topics.is_inspected(&name.topic)
         {

@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_net::seconds;
+use klamm_plan::admission::{Conditions, Judge, MAX_SILENCE, Observation, Sample};
 use klamm_plan::{BrokerStatus, Obstacle, Partition, Refusals, View};
 use tokio::time::{Instant, sleep};
 
 use super::Policy;
 use super::followers::compare_followers;
-use super::judge::{Conditions, Judge, MAX_SILENCE, Observation};
 use super::past::was_steady;
-use super::sample::{READ_TIMEOUT, Replica, Sample, follower_ends};
+use super::sample::{READ_TIMEOUT, Replica, follower_ends};
 use super::untested::{NoTrial, Untested};
 use super::{AdmissionStep, Traffic};
 use crate::leadership::clock::ClusterClock;

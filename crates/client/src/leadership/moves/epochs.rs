@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use klamm_plan::View;
+use klamm_plan::pacing::ROUND_TIME;
 use klamm_protocol::LeaderEpoch;
 use tokio::time::timeout;
 
 use super::find;
 use crate::leadership::Poller;
-use crate::leadership::pacing::ROUND_TIME;
 use crate::leadership::read::view::Brokers;
 use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 

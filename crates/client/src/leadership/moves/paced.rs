@@ -1,8 +1,9 @@
 //! The loop of every preferred election and plan.
 //!
-//! A paced run elects in *rounds*, whose size `pacing` decides. It starts the next round only when
-//! each new leader serves its partitions, which keeps the stall of applications independent of the
-//! number of partitions. Without pacing, each wave is one round, and nothing else differs.
+//! A paced run elects in *rounds*, whose size [`klamm_plan::pacing`] decides. It starts the next
+//! round only when each new leader serves its partitions, which keeps the stall of applications
+//! independent of the number of partitions. Without pacing, each wave is one round, and nothing else
+//! differs.
 //!
 //! Rounds are grouped into waves, which share one read of the cluster. A plan reorders the replicas
 //! of a whole wave just after that read, because a replica list that was sent later could revert
@@ -37,6 +38,7 @@ use tokio::time::{Instant, sleep};
 pub(super) use self::pacer::Pacer;
 use self::queue::Queue;
 use self::schedule::Schedule;
+pub use self::schedule::estimate_paced_time;
 use self::work::leader_changes;
 pub(super) use self::work::{PacedWork, name_of};
 use super::health::Gate;

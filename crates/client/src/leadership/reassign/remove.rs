@@ -8,12 +8,13 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_plan::Removal;
+use klamm_plan::pacing::{PROBE_DELAY, Rounds};
 use tokio::time::{Instant, sleep};
 
 use super::{ReassignError, Reassigner};
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::moves::epochs::wait_for_new_epochs;
 use crate::leadership::moves::find;
-use crate::leadership::pacing::{LeaderChange, PROBE_DELAY, Rounds};
 use crate::leadership::read::view::wait_for_followers;
 use crate::leadership::{Pacing, topic_partition};
 use crate::raw::Deadline;

@@ -62,7 +62,13 @@ pub(super) async fn compare(
             match query.compactable(admin, &view.cluster).await {
                 None => continue,
                 Some(replicas) if replicas.is_empty() => {}
-                Some(replicas) => findings.push(Finding::Compacted { broker, replicas }),
+                Some(names) => {
+                    let replicas = names
+                        .into_iter()
+                        .map(|name| (name.topic, name.partition.0))
+                        .collect();
+                    findings.push(Finding::Compacted { broker, replicas });
+                }
             }
         }
         if findings.len() == known && is_responding(view, broker) {

@@ -234,6 +234,7 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
     findings.push(Finding::Setting {
         broker,
         key,
+        is_retention: is_retention(key),
         enables_compaction: change.enables_compaction(),
         harmed: new_pairs.collect(),
         detail,

@@ -6,8 +6,8 @@ use klamm_plan::{Obstacle, Successor};
 use tokio::time::Instant;
 
 use super::{Handover, name_of};
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::moves::health::LEADER_WAIT;
-use crate::leadership::pacing::LeaderChange;
 use crate::leadership::{Event, ExecuteOptions, Outcome};
 
 /// How often a partition is handed over. A third sweep would only compete with an election.

@@ -9,14 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
+use klamm_plan::pacing::Activity;
 use klamm_plan::{Cluster, TemporaryOrder};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::Handover;
 use super::open::Open;
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::moves::find;
 use crate::leadership::moves::paced::Pacer;
-use crate::leadership::pacing::{Activity, LeaderChange};
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::read::view::forwarder;
 use crate::leadership::{Event, ExecuteOptions, LeadershipError, Outcome};

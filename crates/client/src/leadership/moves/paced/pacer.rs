@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use klamm_plan::View;
+use klamm_plan::pacing::{
+    Activity, MAX_EXTRA_GAP, MIN_GAP, PROBE_DELAY, Pacing, QUIET_ROUND_TIME, ROUND_TIME, count,
+};
 use tokio::time::{Instant, sleep};
 
 use super::elected::Elected;
@@ -11,12 +14,9 @@ use super::probe::{Probe, probe_leaders, record_probes};
 use super::queue::Queue;
 use super::schedule::Schedule;
 use super::work::{PacedWork, leader_changes, name_of};
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::moves::epochs::wait_for_new_epochs;
 use crate::leadership::moves::find;
-use crate::leadership::pacing::{
-    Activity, LeaderChange, MAX_EXTRA_GAP, MIN_GAP, PROBE_DELAY, Pacing, QUIET_ROUND_TIME,
-    ROUND_TIME, count,
-};
 use crate::leadership::read::view::{evidence_timeout, wait_for_followers};
 use crate::leadership::request::{Outcome, abandon_connections, elect};
 use crate::leadership::{Event, LeadershipError};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
+use klamm_plan::pacing::Activity;
 use klamm_plan::{Effect, Obstacle};
 
 use super::{PacedWork, Pacer, name_of};
 use crate::leadership::moves::screening::skip_changes;
-use crate::leadership::pacing::Activity;
 use crate::leadership::read::view::Reading;
 use crate::{BrokerId, MAX_ELECTIONS_PER_REQUEST};
 

@@ -7,7 +7,7 @@ use klamm_plan::{View, has_internal_prefix};
 use klamm_protocol::Offset;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::leadership::pacing::LeaderChange;
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::read::view::Brokers;
 use crate::{Admin, BrokerId, ReplicaOffsetKind, TopicPartition};
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use klamm_plan::pacing::{Activity, Pacing, Rounds, SMALL_MOVE};
 use klamm_plan::{Cluster, View};
 use tokio::time::Instant;
 
 use super::quiet::find_quiet;
-use crate::leadership::pacing::{Activity, LeaderChange, Pacing, Rounds, SMALL_MOVE};
+use crate::leadership::moves::LeaderChange;
 use crate::{Admin, TopicPartition};
 
 /// The quiet partitions of a run, and the rounds of each [`Activity`].
@@ -73,37 +74,35 @@ impl Schedule {
     }
 }
 
-impl Pacing {
-    /// Estimates how long a paced run needs to change the leaders of `before` to those of `after`,
-    /// apart from waits and admissions. `view` describes the brokers.
-    ///
-    /// Like the run, this looks for quiet partitions in a large move, for up to three seconds.
-    pub async fn estimate(
-        admin: &Admin,
-        view: &View,
-        before: &Cluster,
-        after: &Cluster,
-    ) -> Duration {
-        let changes = before.partitions().filter_map(|(topic, _, old)| {
-            let new = after.partition(topic, old.index)?;
-            let is_paced = new.leader != old.leader && !view.needs_new_leader(old);
-            is_paced.then(|| LeaderChange {
-                name: TopicPartition::new(topic.clone(), old.index),
-                from: old.leader,
-                to: new.leader,
-            })
-        });
-        let changes: Vec<_> = changes.collect();
+/// Estimates how long a paced run needs to change the leaders of `before` to those of `after`,
+/// apart from waits and admissions. `view` describes the brokers.
+///
+/// Like the run, this looks for quiet partitions in a large move, for up to three seconds.
+pub async fn estimate_paced_time(
+    admin: &Admin,
+    view: &View,
+    before: &Cluster,
+    after: &Cluster,
+) -> Duration {
+    let changes = before.partitions().filter_map(|(topic, _, old)| {
+        let new = after.partition(topic, old.index)?;
+        let is_paced = new.leader != old.leader && !view.needs_new_leader(old);
+        is_paced.then(|| LeaderChange {
+            name: TopicPartition::new(topic.clone(), old.index),
+            from: old.leader,
+            to: new.leader,
+        })
+    });
+    let changes: Vec<_> = changes.collect();
 
-        let mut schedule = Schedule::new(changes.len());
-        let mut sample_time = Duration::ZERO;
-        if schedule.needs_sample() {
-            let started = Instant::now();
-            schedule.sample(admin, view, &changes).await;
-            sample_time = started.elapsed();
-        }
-
-        schedule.count_open(&changes);
-        sample_time + schedule.time_left(Self::of(view))
+    let mut schedule = Schedule::new(changes.len());
+    let mut sample_time = Duration::ZERO;
+    if schedule.needs_sample() {
+        let started = Instant::now();
+        schedule.sample(admin, view, &changes).await;
+        sample_time = started.elapsed();
     }
+
+    schedule.count_open(&changes);
+    sample_time + schedule.time_left(Pacing::of(view))
 }

@@ -4,9 +4,9 @@ use klamm_plan::{Effect, Obstacle, Refusals, View};
 
 use super::Pacer;
 use crate::leadership::admission::DrainRecord;
+use crate::leadership::moves::LeaderChange;
 use crate::leadership::moves::batched::Work;
 use crate::leadership::moves::find;
-use crate::leadership::pacing::LeaderChange;
 use crate::leadership::{Admission, Event, LeadershipError, topic_partition};
 use crate::{BrokerId, TopicPartition};
 

@@ -1,6 +1,6 @@
 //! Moves in which most partitions are not written.
 
-use klamm_client::leadership::{Event, Pacing};
+use klamm_client::leadership::{Event, estimate_paced_time};
 
 use super::*;
 
@@ -74,7 +74,7 @@ impl Fixture {
         let mut plan = plan::drain(&view.cluster, &[BrokerId(3)].into(), &[].into(), None).unwrap();
         plan.begin_apply(&view.cluster).unwrap();
         let after = plan.forecast(&view.cluster);
-        let estimate = Pacing::estimate(&admin, &view, &view.cluster, &after).await;
+        let estimate = estimate_paced_time(&admin, &view, &view.cluster, &after).await;
         let mut executor = Executor::with_view(&admin, plan, view, Instant::now().into_std());
         let mut events = Vec::new();
         let run = executor.run(self.options.clone(), |event| {
@@ -142,7 +142,7 @@ async fn unreadable_offsets_count_as_written() {
         }
         obstacle(&f);
         let start = Instant::now();
-        let estimate = Pacing::estimate(&admin, &view, &view.cluster, &after).await;
+        let estimate = estimate_paced_time(&admin, &view, &view.cluster, &after).await;
         assert!(start.elapsed() < 3 * SECOND);
         assert_eq!((estimate - start.elapsed()).as_secs_f64().round(), 20.0);
     }
@@ -163,7 +163,7 @@ async fn internal_topic_counts_as_written() {
         }
         let mut after = before.clone();
         after.topics.insert(name.into(), topic);
-        let estimate = Pacing::estimate(&admin, &view, &before, &after).await;
+        let estimate = estimate_paced_time(&admin, &view, &before, &after).await;
         assert_eq!(estimate.as_secs_f64().round(), seconds, "{name}");
     }
 }

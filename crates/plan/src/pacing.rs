@@ -20,9 +20,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use klamm_plan::View;
+use klamm_protocol::BrokerId;
 
-use crate::{BrokerId, TopicPartition};
+use crate::View;
 
 /// Kafka's default `replica.fetch.backoff.ms`.
 const DEFAULT_BACKOFF: Duration = Duration::from_secs(1);
@@ -31,21 +31,21 @@ const SHORT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The most elections that take a single large round. A second backoff would cost more than it
 /// saves, and so would a search for quiet partitions.
-pub(super) const SMALL_MOVE: usize = 100;
+pub const SMALL_MOVE: usize = 100;
 /// The time from the request of a large round until its leaders serve it. Followers that return
 /// from the default backoff before that would back off again.
-pub(crate) const ROUND_TIME: Duration = Duration::from_millis(700);
+pub const ROUND_TIME: Duration = Duration::from_millis(700);
 /// Like [`ROUND_TIME`], for quiet partitions.
-pub(super) const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
+pub const QUIET_ROUND_TIME: Duration = Duration::from_millis(200);
 /// The largest factor by which a round exceeds the previous one.
 const MAX_GROWTH: f64 = 4.0;
 
 /// The minimum pause after a request, in which the leader and the followers fsync the new epoch.
-pub(super) const MIN_GAP: Duration = Duration::from_millis(30);
+pub const MIN_GAP: Duration = Duration::from_millis(30);
 /// The pause before the first probe of a small round, after which one probe is usually enough.
-pub(crate) const PROBE_DELAY: Duration = Duration::from_millis(15);
+pub const PROBE_DELAY: Duration = Duration::from_millis(15);
 /// The maximum pause after a small or quiet round, in addition to the minimum.
-pub(super) const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
+pub const MAX_EXTRA_GAP: Duration = Duration::from_secs(1);
 
 /// The time that a broker is expected to need for one partition of a small round, and for one quiet
 /// partition, until a round has been measured. Both include the pause.
@@ -65,7 +65,8 @@ pub struct Pacing {
 }
 
 impl Pacing {
-    pub(super) const ASSUMED: Self = Self {
+    /// The pacing before any broker's setting has been read.
+    pub const ASSUMED: Self = Self {
         backoff: DEFAULT_BACKOFF,
         is_assumed: true,
         round_trip: Duration::ZERO,
@@ -99,14 +100,15 @@ impl Pacing {
     }
 
     /// Returns the cluster's share of a `measured` time that ends with a response.
-    pub(crate) fn without_round_trip(self, measured: Duration) -> Duration {
+    pub fn without_round_trip(self, measured: Duration) -> Duration {
         measured.saturating_sub(self.round_trip)
     }
 }
 
 /// Whether applications are waiting for a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Activity {
+pub enum Activity {
+    /// Its log has grown, or has not been sampled.
     Written,
     /// Its log did not grow during a sample.
     Quiet,
@@ -114,15 +116,18 @@ pub(crate) enum Activity {
 
 /// An election that replaces a working leader, or a new epoch of the leader `to`. The brokers are
 /// unknown if the user may not describe the partition.
-#[derive(Clone)]
-pub(crate) struct LeaderChange {
-    pub(crate) name: TopicPartition,
-    pub(crate) from: Option<BrokerId>,
-    pub(crate) to: Option<BrokerId>,
+#[derive(Clone, Debug)]
+pub struct LeaderChange<N> {
+    /// The caller's name for the partition.
+    pub name: N,
+    /// The present leader.
+    pub from: Option<BrokerId>,
+    /// The new leader.
+    pub to: Option<BrokerId>,
 }
 
 /// The number of partitions per broker in one kind of round.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 struct RoundSize {
     current: usize,
     min: usize,
@@ -163,7 +168,8 @@ impl RoundSize {
 }
 
 /// The rounds of the partitions with one [`Activity`].
-pub(crate) struct Rounds {
+#[derive(Debug)]
+pub struct Rounds {
     activity: Activity,
     /// The size of large or quiet rounds.
     bulk: RoundSize,
@@ -181,7 +187,7 @@ pub(crate) struct Rounds {
 
 impl Rounds {
     /// Returns the rounds of a move with this many `elections`.
-    pub(crate) fn new(activity: Activity, elections: usize) -> Self {
+    pub fn new(activity: Activity, elections: usize) -> Self {
         let bulk = match (activity, elections) {
             (Activity::Quiet, _) => RoundSize::QUIET,
             (Activity::Written, ..=SMALL_MOVE) => RoundSize {
@@ -203,7 +209,7 @@ impl Rounds {
     }
 
     /// Returns the rounds in which each leader starts at most `limit` new epochs.
-    pub(crate) fn of_removals(limit: usize) -> Self {
+    pub fn of_removals(limit: usize) -> Self {
         let limited = |size: RoundSize| RoundSize {
             current: size.current.min(limit),
             min: 1,
@@ -218,7 +224,7 @@ impl Rounds {
     }
 
     /// Returns how many of its `remaining` partitions a leader receives in the next `rounds`.
-    pub(super) fn take(&self, pacing: Pacing, rounds: usize, remaining: usize) -> usize {
+    pub fn take(&self, pacing: Pacing, rounds: usize, remaining: usize) -> usize {
         let size = if self.are_small(pacing) {
             self.small
         } else {
@@ -238,11 +244,11 @@ impl Rounds {
     ///
     /// A broker that loses several partitions, as in a drain, must follow them all. The size of a
     /// small round therefore limits the old leaders too, once each new leader has one partition.
-    pub(crate) fn split_off(
+    pub fn split_off<N>(
         &self,
         pacing: Pacing,
-        open: &mut Vec<LeaderChange>,
-    ) -> Vec<LeaderChange> {
+        open: &mut Vec<LeaderChange<N>>,
+    ) -> Vec<LeaderChange<N>> {
         // The leaders take turns, so that they share an old leader's limit.
         let mut turns = BTreeMap::new();
         open.sort_by_cached_key(|change| {
@@ -254,7 +260,7 @@ impl Rounds {
         let remaining = count(open.iter().map(|change| change.to));
         let mut gained = BTreeMap::new();
         let mut lost = BTreeMap::new();
-        let fits = |change: &mut LeaderChange| {
+        let fits = |change: &mut LeaderChange<N>| {
             let gained = gained.entry(change.to).or_insert(0);
             let lost = lost.entry(change.from).or_insert(0);
             let is_new_leader_full = *gained == self.take(pacing, 1, remaining[&change.to]);
@@ -273,9 +279,9 @@ impl Rounds {
 
     /// Returns the pause after a small `round`. Its request took `request_time`, and the brokers
     /// have applied it `time` later. This must precede [`Self::adapt`].
-    pub(crate) fn pause_after_small(
+    pub fn pause_after_small<N>(
         &self,
-        round: &[LeaderChange],
+        round: &[LeaderChange<N>],
         request_time: Duration,
         time: Duration,
     ) -> Duration {
@@ -290,7 +296,7 @@ impl Rounds {
     }
 
     /// Adapts the size to a `round` that its leaders have served after `time`.
-    pub(crate) fn adapt(&mut self, pacing: Pacing, round: &[LeaderChange], time: Duration) {
+    pub fn adapt<N>(&mut self, pacing: Pacing, round: &[LeaderChange<N>], time: Duration) {
         if self.are_small(pacing) {
             let partitions = most_changes(round).min(self.small.current);
             self.small.adapt(partitions, time);
@@ -301,14 +307,14 @@ impl Rounds {
     }
 
     /// Counts the elections that are still to be requested.
-    pub(super) fn count_open(&mut self, changes: &[&LeaderChange]) {
+    pub fn count_open<N>(&mut self, changes: &[&LeaderChange<N>]) {
         self.open = changes.len();
         self.most_gained = most(changes.iter().map(|change| change.to));
         self.most_lost = most(changes.iter().map(|change| change.from));
     }
 
     /// Records a round that took `time` with its pause.
-    pub(super) fn record(&mut self, requested: usize, elected: usize, time: Duration) {
+    pub fn record(&mut self, requested: usize, elected: usize, time: Duration) {
         self.open = self.open.saturating_sub(requested);
         if elected > 0 {
             self.elected += elected;
@@ -317,7 +323,7 @@ impl Rounds {
     }
 
     /// Returns how many elections fit into `time`, or 0 before the first round.
-    pub(super) fn elections_in(&self, time: Duration) -> usize {
+    pub fn elections_in(&self, time: Duration) -> usize {
         match self.elected {
             0 => 0,
             elected => (time.div_duration_f64(self.elapsed) * elected as f64) as usize,
@@ -325,7 +331,7 @@ impl Rounds {
     }
 
     /// Estimates how long the open elections take.
-    pub(super) fn time_left(&self, pacing: Pacing) -> Duration {
+    pub fn time_left(&self, pacing: Pacing) -> Duration {
         let times = |count: usize, time: Duration| time.mul_f64(count as f64);
         if self.open == 0 {
             return Duration::ZERO;
@@ -358,13 +364,14 @@ impl Rounds {
         nearby_time + times(2 * rounds, pacing.round_trip)
     }
 
-    pub(super) fn are_small(&self, pacing: Pacing) -> bool {
+    /// Whether these rounds are small ones under `pacing`.
+    pub fn are_small(&self, pacing: Pacing) -> bool {
         self.activity == Activity::Written && !pacing.has_large_rounds()
     }
 }
 
 /// Returns the most partitions of `round` that one broker gains, or loses.
-fn most_changes(round: &[LeaderChange]) -> usize {
+fn most_changes<N>(round: &[LeaderChange<N>]) -> usize {
     most(round.iter().map(|change| change.to))
         .max(most(round.iter().filter_map(|change| change.from)))
 }
@@ -374,7 +381,8 @@ fn most<T: Ord>(items: impl Iterator<Item = T>) -> usize {
     count(items).into_values().max().unwrap_or_default()
 }
 
-pub(super) fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
+/// Returns how often each item occurs.
+pub fn count<T: Ord>(items: impl Iterator<Item = T>) -> BTreeMap<T, usize> {
     let mut counts = BTreeMap::new();
     for item in items {
         *counts.entry(item).or_default() += 1;

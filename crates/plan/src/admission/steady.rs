@@ -11,41 +11,45 @@ use std::ops::Range;
 use std::time::Duration;
 
 use klamm_protocol::Offset;
-use tokio::time::Instant;
-
-use super::activity::Offsets;
-use crate::TopicPartition;
 
 /// The longest time between two writes to a steady partition, and the shortest time for which it
 /// must have been written.
-pub(crate) const MAX_GAP: Duration = Duration::from_secs(10);
+pub const MAX_GAP: Duration = Duration::from_secs(10);
 
 const PROVING_WRITES: u32 = 3;
 
-/// The partitions that may still prove to be steady.
-#[derive(Default)]
-pub(super) struct SteadyProof {
-    logs: BTreeMap<TopicPartition, Log>,
+/// The partitions that may still prove to be steady. `N` is the caller's name for a partition.
+#[derive(Debug)]
+pub struct SteadyProof<N> {
+    logs: BTreeMap<N, Log>,
     /// How long a partition may be silent before its first write.
     first_gap: Duration,
     /// The partition that is being proven, and the number of writes that it must reach.
-    chosen: Option<(TopicPartition, u32)>,
+    chosen: Option<(N, u32)>,
 }
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Log {
     /// The latest end, and the time of its first reading.
-    end: Option<(Offset, Instant)>,
-    first_write: Option<Instant>,
+    end: Option<(Offset, Duration)>,
+    first_write: Option<Duration>,
     /// The number of readings in which it had grown.
     writes: u32,
 }
 
-impl SteadyProof {
-    pub(super) fn new(
-        names: impl IntoIterator<Item = TopicPartition>,
-        first_gap: Duration,
-    ) -> Self {
+impl<N> Default for SteadyProof<N> {
+    fn default() -> Self {
+        Self {
+            logs: BTreeMap::new(),
+            first_gap: Duration::ZERO,
+            chosen: None,
+        }
+    }
+}
+
+impl<N: Clone + Ord> SteadyProof<N> {
+    /// Watches the partitions with these `names`. Each may be silent for `first_gap` at first.
+    pub fn new(names: impl IntoIterator<Item = N>, first_gap: Duration) -> Self {
         let logs = names.into_iter().map(|name| (name, Log::default()));
         Self {
             logs: logs.collect(),
@@ -55,34 +59,38 @@ impl SteadyProof {
     }
 
     /// Whether every partition has been ruled out.
-    pub(super) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.logs.is_empty()
     }
 
-    pub(super) fn names(&self) -> Vec<TopicPartition> {
+    /// Returns the partitions to read.
+    pub fn names(&self) -> Vec<N> {
         self.logs.keys().cloned().collect()
     }
 
-    pub(super) fn chosen(&self) -> Option<&TopicPartition> {
+    /// Returns the partition that is being proven.
+    pub fn chosen(&self) -> Option<&N> {
         self.chosen.as_ref().map(|(name, _)| name)
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(&TopicPartition) -> bool) {
+    /// Rules out the partitions that fail `keep`.
+    pub fn retain(&mut self, keep: impl Fn(&N) -> bool) {
         self.logs.retain(|name, _| keep(name));
         self.chosen.take_if(|(name, _)| !keep(name));
     }
 
-    /// Records the response to a request that was in flight for `period`. A partition without an
-    /// offset begins again. Returns a steady partition that has just grown, and forgets it.
-    pub(super) fn record(
+    /// Records the response to a request that was in flight for `period`. All periods must count
+    /// from the same origin. A partition without an offset begins again. Returns a steady partition
+    /// that has just grown, and forgets it.
+    pub fn record(
         &mut self,
-        period: Range<Instant>,
-        ends: &Offsets,
-    ) -> Option<TopicPartition> {
+        period: Range<Duration>,
+        end_of: impl Fn(&N) -> Option<Offset>,
+    ) -> Option<N> {
         self.logs.retain(|name, log| {
-            match ends.get(name) {
-                Some(Ok(end)) => return log.record(&period, *end, self.first_gap),
-                Some(Err(_)) | None => *log = Log::default(),
+            match end_of(name) {
+                Some(end) => return log.record(&period, end, self.first_gap),
+                None => *log = Log::default(),
             }
             true
         });
@@ -96,7 +104,7 @@ impl SteadyProof {
 
         let log = &self.logs[name];
         let (_, last_write) = log.end?;
-        let written_for = last_write.duration_since(log.first_write?);
+        let written_for = last_write.saturating_sub(log.first_write?);
         if log.writes < *goal || written_for < MAX_GAP {
             return None;
         }
@@ -116,7 +124,7 @@ impl SteadyProof {
 
 impl Log {
     /// Returns whether the partition may still be steady.
-    fn record(&mut self, period: &Range<Instant>, end: Offset, first_gap: Duration) -> bool {
+    fn record(&mut self, period: &Range<Duration>, end: Offset, first_gap: Duration) -> bool {
         let (previous, unchanged_since) = *self.end.get_or_insert((end, period.end));
         if end != previous {
             self.end = Some((end, period.end));
@@ -126,33 +134,27 @@ impl Log {
         }
 
         let max_gap = if self.writes == 0 { first_gap } else { MAX_GAP };
-        period.start.duration_since(unchanged_since) < max_gap
+        period.start.saturating_sub(unchanged_since) < max_gap
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::PartitionError;
 
     /// Reads the partitions every second. Each is unchanged (`.`), has grown (`+`), or fails (`!`).
     /// Returns the second and the index of the first steady one.
-    fn prove(logs: &[&str]) -> Option<(usize, i32)> {
-        let names: Vec<_> = (0..)
-            .take(logs.len())
-            .map(|index| TopicPartition::new("t", index))
-            .collect();
-        let mut proof = SteadyProof::new(names.clone(), MAX_GAP);
+    fn prove(logs: &[&str]) -> Option<(usize, usize)> {
+        let mut proof = SteadyProof::new(0..logs.len(), MAX_GAP);
 
-        let mut now = Instant::now();
         (0..logs[0].len()).find_map(|second| {
-            now += Duration::from_secs(1);
-            let ends = logs.iter().map(|log| match &log[..=second] {
-                past if past.ends_with('!') => Err(PartitionError::left_out()),
-                past => Ok(Offset(past.matches('+').count() as i64)),
-            });
-            let steady = proof.record(now..now, &names.iter().cloned().zip(ends).collect())?;
-            Some((second, steady.partition.0))
+            let now = Duration::from_secs(second as u64);
+            let end_of = |&index: &usize| {
+                let past = &logs[index][..=second];
+                let writes = past.matches('+').count();
+                (!past.ends_with('!')).then_some(Offset(writes as i64))
+            };
+            Some((second, proof.record(now..now, end_of)?))
         })
     }
 

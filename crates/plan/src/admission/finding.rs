@@ -3,50 +3,72 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Expectation, Gap, Refusal, UntimedReplica, Unverified};
-use klamm_protocol::SmallString;
+use klamm_protocol::{BrokerId, SmallString};
 
-use super::is_retention;
-use crate::leadership::admission::AdmissionStep;
-use crate::{BrokerId, TopicPartition};
+use super::AdmissionStep;
+use crate::policy::{Evidence, Overrides, Rules};
+use crate::{Expectation, Gap, PartitionId, Refusal, UntimedReplica, Unverified};
 
 /// One result of comparing a broker with the present leaders.
 #[derive(Clone, Debug)]
-pub(crate) enum Finding {
+pub enum Finding {
     /// Under its value of `key`, the broker would delete or reject records.
     Setting {
+        /// The compared broker.
         broker: BrokerId,
+        /// The key in the broker's config.
         key: &'static str,
+        /// Whether it is a retention setting, under which a follower deletes records too.
+        is_retention: bool,
+        /// Whether the broker compacts logs that the present leaders do not.
         enables_compaction: bool,
         /// The topics that it affects, each with the broker from which it differs.
         harmed: BTreeSet<(BrokerId, SmallString)>,
+        /// The message.
         detail: String,
     },
     /// A listener that works on the present leaders is broken or missing.
     Listener {
+        /// The compared broker.
         broker: BrokerId,
+        /// The listener's name.
         name: String,
+        /// The message.
         detail: String,
     },
     /// The broker lacks records of the partitions that it is to lead.
-    Gaps { broker: BrokerId, gaps: Vec<Gap> },
+    Gaps {
+        /// The compared broker.
+        broker: BrokerId,
+        /// Its gaps, sorted by partition.
+        gaps: Vec<Gap>,
+    },
     /// Some of those partitions may have a gap, which no lookup can show. This refuses nothing.
     Untimed {
+        /// The compared broker.
         broker: BrokerId,
+        /// Its replicas whose deleted records have no timestamps.
         replicas: Vec<UntimedReplica>,
     },
     /// An earlier command has drained the broker after a failed trial.
-    EarlierTrial { broker: BrokerId },
-    /// The broker has a recorded compaction, which may have affected these replicas.
-    Compacted {
+    EarlierTrial {
+        /// The compared broker.
         broker: BrokerId,
-        replicas: Vec<TopicPartition>,
     },
-    /// A part of the comparison has no result. Except for the logs, `item` may name a leader.
+    /// The broker has a recorded compaction.
+    Compacted {
+        /// The compared broker.
+        broker: BrokerId,
+        /// The replicas that it may have compacted, sorted.
+        replicas: Vec<PartitionId>,
+    },
+    /// A part of the comparison has no result.
     Unverified {
+        /// That part.
         part: Part,
+        /// The row of the table of refusals.
         evidence: Evidence,
+        /// The missing evidence. Except for the logs, it may name a leader.
         item: Unverified,
     },
     /// klamm cannot probe a listener on a present leader either, as behind a firewall, or has a
@@ -56,24 +78,26 @@ pub(crate) enum Finding {
 
 /// What a comparison has not verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// All settings, including the retention.
     Settings,
     /// The settings other than the retention.
     RecordLimits,
+    /// The listeners.
     Listeners,
+    /// The records in the logs.
     Logs,
 }
 
 impl Finding {
     /// Whether this finding refuses the compared `broker`, or some of its replicas.
-    pub(crate) fn refuses(&self, broker: BrokerId, rules: &Rules) -> bool {
+    pub fn refuses(&self, broker: BrokerId, rules: &Rules) -> bool {
         self.evidence()
             .is_some_and(|evidence| rules.refuses(evidence, broker))
     }
 
     /// Returns the row of the table of refusals, unless this finding can only warn.
-    pub(super) fn evidence(&self) -> Option<Evidence> {
+    pub fn evidence(&self) -> Option<Evidence> {
         match self {
             Self::Setting { .. } => Some(Evidence::HarmfulSetting),
             Self::Listener { .. } => Some(Evidence::BrokenListener),
@@ -86,7 +110,7 @@ impl Finding {
     }
 
     /// Adds this finding to the evidence that a file records, if it lasts.
-    pub(super) fn add_to(&self, refusal: &mut Refusal) {
+    pub fn add_to(&self, refusal: &mut Refusal) {
         match self {
             Self::Setting {
                 key,
@@ -108,21 +132,17 @@ impl Finding {
 
     /// Whether this finding concerns the replica of partition `name`, which was compared with that
     /// of `peer`.
-    pub(super) fn concerns(&self, name: &TopicPartition, peer: BrokerId) -> bool {
+    pub fn concerns(&self, name: &PartitionId, peer: BrokerId) -> bool {
         match self {
-            Self::Setting { harmed, .. } => harmed.contains(&(peer, name.topic.clone())),
-            Self::Gaps { gaps, .. } => {
-                let partition = (name.topic.clone(), name.partition.0);
-                gaps.binary_search_by(|gap| gap.partition.cmp(&partition))
-                    .is_ok()
-            }
+            Self::Setting { harmed, .. } => harmed.contains(&(peer, name.0.clone())),
+            Self::Gaps { gaps, .. } => gaps.binary_search_by(|gap| gap.partition.cmp(name)).is_ok(),
             Self::Compacted { replicas, .. } => replicas.binary_search(name).is_ok(),
             _ => true,
         }
     }
 
     /// Adds the narrowest override that accepts this refusal of `broker`.
-    pub(crate) fn add_override(&self, broker: BrokerId, overrides: &mut Overrides) {
+    pub fn add_override(&self, broker: BrokerId, overrides: &mut Overrides) {
         match self {
             Self::Setting { key, .. } => {
                 let known = overrides.keys.iter().cloned();
@@ -134,7 +154,7 @@ impl Finding {
     }
 
     /// Returns the step at which this finding proves a fault, if it does.
-    pub(crate) fn step(&self) -> Option<AdmissionStep> {
+    pub fn step(&self) -> Option<AdmissionStep> {
         match self {
             Self::Setting { .. } => Some(AdmissionStep::Settings),
             Self::Listener { .. } => Some(AdmissionStep::Listeners),
@@ -146,20 +166,20 @@ impl Finding {
 
     /// Returns the broker that this finding shows to delete records too early, even as a follower,
     /// and whether it does so by compaction.
-    pub(crate) fn deleting_broker(&self) -> Option<(BrokerId, bool)> {
+    pub fn deleting_broker(&self) -> Option<(BrokerId, bool)> {
         match *self {
             Self::Setting {
                 broker,
-                key,
+                is_retention: true,
                 enables_compaction,
                 ..
-            } if is_retention(key) => Some((broker, enables_compaction)),
+            } => Some((broker, enables_compaction)),
             _ => None,
         }
     }
 
     /// Returns the broker whose settings a permission, a version or this client's network hides.
-    pub(super) fn hidden_broker(&self) -> Option<BrokerId> {
+    pub fn hidden_broker(&self) -> Option<BrokerId> {
         match self {
             Self::Unverified {
                 part: Part::Settings,
@@ -170,7 +190,8 @@ impl Finding {
         }
     }
 
-    pub(super) fn is_failed_read(&self) -> bool {
+    /// Whether a read has failed, so that another comparison may have a result.
+    pub fn is_failed_read(&self) -> bool {
         matches!(
             self,
             Self::Unverified {
@@ -195,13 +216,18 @@ impl fmt::Display for Finding {
                 "broker {broker} has failed its trial in an earlier command, and has not been \
                  restored"
             ),
-            Self::Compacted { broker, replicas } => write!(
-                f,
-                "under another cleanup policy, broker {broker} may have compacted {} of its \
-                 partitions, such as {}; as their leader, it would not serve the removed records",
-                replicas.len(),
-                replicas[0],
-            ),
+            Self::Compacted { broker, replicas } => {
+                let count = replicas.len();
+                write!(
+                    f,
+                    "under another cleanup policy, broker {broker} may have compacted {count} of its \
+                     partitions"
+                )?;
+                if let Some((topic, index)) = replicas.first() {
+                    write!(f, ", such as {topic}-{index}")?;
+                }
+                f.write_str("; as their leader, it would not serve the removed records")
+            }
             Self::Unverified { item, .. } | Self::Inconclusive(item) => {
                 write!(f, "not verified: {item}")
             }

@@ -5,30 +5,56 @@ use std::time::Duration;
 
 use klamm_protocol::{BrokerId, Offset};
 
-use super::Traffic;
-use super::sample::Sample;
-
 /// How long a steady partition may receive no record after its election. Producers can need one
 /// request timeout to find a new leader.
-pub(super) const MAX_SILENCE: Duration = Duration::from_secs(60);
+pub const MAX_SILENCE: Duration = Duration::from_secs(60);
 
-/// What is known about a trial before its first sample.
-pub(super) struct Conditions {
-    /// The in-sync followers before the election.
-    pub(super) followers: BTreeSet<BrokerId>,
-    /// Those followers that are live, but that this client cannot reach. No sample has them.
-    pub(super) firewalled: BTreeSet<BrokerId>,
-    /// Whether all replicas were in sync, so that no min ISR can hold the high watermark back.
-    pub(super) is_isr_complete: bool,
-    pub(super) traffic: Traffic,
-    /// The longest time for which a follower may fetch nothing.
-    pub(super) max_stall: Duration,
-    /// The time within which a leader removes a follower that does not fetch from its ISR.
-    pub(super) isr_hold: Duration,
+/// How a partition was written just before its election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Traffic {
+    /// It did not grow.
+    Idle,
+    /// It has just grown.
+    Written,
+    /// It was proven steady, so silence after the election counts against the leader.
+    Steady,
 }
 
+/// The state of a partition, according to its leader and its followers.
+#[derive(Debug)]
+pub struct Sample {
+    /// The replica order.
+    pub replicas: Vec<BrokerId>,
+    /// The in-sync replicas.
+    pub isr: BTreeSet<BrokerId>,
+    /// `None` while it is below the offset at which the leader's epoch began.
+    pub high_watermark: Option<Offset>,
+    /// The leader's log end offset.
+    pub log_end: Offset,
+    /// The log end offset of each live follower that responded, and knows of the election.
+    pub followers: BTreeMap<BrokerId, Offset>,
+}
+
+/// What is known about a trial before its first sample.
+#[derive(Debug)]
+pub struct Conditions {
+    /// The in-sync followers before the election.
+    pub followers: BTreeSet<BrokerId>,
+    /// Those followers that are live, but that this client cannot reach. No sample has them.
+    pub firewalled: BTreeSet<BrokerId>,
+    /// Whether all replicas were in sync, so that no min ISR can hold the high watermark back.
+    pub is_isr_complete: bool,
+    /// How the partition was written.
+    pub traffic: Traffic,
+    /// The longest time for which a follower may fetch nothing.
+    pub max_stall: Duration,
+    /// The time within which a leader removes a follower that does not fetch from its ISR.
+    pub isr_hold: Duration,
+}
+
+/// The verdict of a [`Judge`].
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Observation {
+pub enum Observation {
     /// The leader commits records, and its ISR is unchanged.
     Working,
     /// These running followers do not fetch.
@@ -42,8 +68,10 @@ pub(super) enum Observation {
 }
 
 /// Compares each sample of a trial with the previous one.
-pub(super) struct Judge {
-    pub(super) conditions: Conditions,
+#[derive(Debug)]
+pub struct Judge {
+    /// The caller may raise the traffic to steady during the trial.
+    pub conditions: Conditions,
     first_log_end: Option<Offset>,
     latest: Option<Sample>,
     /// Since when each follower has held the high watermark back without advancing.
@@ -51,7 +79,8 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new(conditions: Conditions) -> Self {
+    /// Begins a trial.
+    pub fn new(conditions: Conditions) -> Self {
         Self {
             conditions,
             first_log_end: None,
@@ -61,16 +90,17 @@ impl Judge {
     }
 
     /// Whether a stall has begun that is still too short for a verdict.
-    pub(super) fn is_stalled(&self) -> bool {
+    pub fn is_stalled(&self) -> bool {
         !self.stalled_since.is_empty()
     }
 
-    pub(super) fn has_sample(&self) -> bool {
+    /// Whether it has observed a sample.
+    pub fn has_sample(&self) -> bool {
         self.latest.is_some()
     }
 
     /// Whether the leader's log has grown since its election.
-    pub(super) fn has_grown(&self) -> bool {
+    pub fn has_grown(&self) -> bool {
         let high_watermark = self.latest.as_ref().and_then(|now| now.high_watermark);
         self.log_end().max(high_watermark) > self.first_log_end
     }
@@ -80,7 +110,7 @@ impl Judge {
     }
 
     /// Whether records are uncommitted while a follower does not respond.
-    pub(super) fn lacks_follower(&self) -> bool {
+    pub fn lacks_follower(&self) -> bool {
         let is_waiting = self
             .latest
             .as_ref()
@@ -89,7 +119,7 @@ impl Judge {
     }
 
     /// Returns the followers that are known to run, and can therefore take over.
-    pub(super) fn running_followers(&self) -> BTreeSet<BrokerId> {
+    pub fn running_followers(&self) -> BTreeSet<BrokerId> {
         self.latest
             .iter()
             .flat_map(|sample| sample.followers.keys())
@@ -99,7 +129,7 @@ impl Judge {
     }
 
     /// Takes a sample from `elapsed` after the election. Returns `None` while the trial is open.
-    pub(super) fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Observation> {
+    pub fn observe(&mut self, elapsed: Duration, now: Sample) -> Option<Observation> {
         self.first_log_end.get_or_insert(now.log_end);
         let previous = self.latest.replace(now);
         let now = self.latest.as_ref()?;
