@@ -6,7 +6,7 @@ use klamm_plan::Obstacle;
 
 use crate::{
     Admin, ClientError, ElectLeadersError, ElectLeadersResult, ElectionScope, ElectionType,
-    MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
+    ErrorCode, MAX_ELECTIONS_PER_REQUEST, PartitionError, TopicPartition,
 };
 
 /// The result of a planned change or an election for one partition.
@@ -33,6 +33,15 @@ impl Outcome {
             Ok(()) => Self::Changed,
             Err(error) if error.is_election_not_needed() => Self::NotNeeded,
             Err(error) => Self::Failed(error),
+        }
+    }
+
+    /// Whether an election has failed because the preferred replica is down, out of sync or
+    /// incomplete.
+    pub fn is_unavailable(&self) -> bool {
+        match self {
+            Self::Failed(error) => error.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
+            other => matches!(other, Self::Skipped(Obstacle::Gap(_))),
         }
     }
 

@@ -92,6 +92,7 @@ impl PlannedElection<'_> {
         if let Some(latest) = latest {
             drained = &drained & &latest.drained_below_share();
         }
+        let has_succeeded = self.election.has_succeeded(self.request.skip_unavailable);
         let mut report = self.into_report(after.as_ref(), is_interrupted);
         report.visible_only = visible_only;
 
@@ -107,7 +108,7 @@ impl PlannedElection<'_> {
 
         Ok(match result {
             Err(Interrupted(signal)) => Exit::Interrupted(signal),
-            Ok(_) if problems.is_empty() && report.counts().failed == 0 => Exit::Done,
+            Ok(_) if has_succeeded && problems.is_empty() => Exit::Done,
             Ok(_) => Exit::Failed,
         })
     }
@@ -146,12 +147,8 @@ impl PlannedElection<'_> {
         };
 
         self.election
-            .run_selected(self.request, &self.partitions, options, notify)
-            .await?;
-        if !self.request.includes_hidden_topics() {
-            return Ok(None);
-        }
-        self.election.elect_hidden(before).await.map(Some)
+            .run_with_hidden(self.request, &self.partitions, before, options, notify)
+            .await
     }
 
     fn warn_about_run(&self) {
@@ -240,10 +237,8 @@ impl PlannedElection<'_> {
     /// demotion that fail the election.
     fn explain_refusals(&self, cluster: &Cluster) -> Vec<Problem> {
         self.election
-            .admissions()
-            .iter()
-            .filter(|admission| admission.has_objection())
-            .filter(|admission| !admission.is_admitted() || !self.request.skip_unavailable)
+            .objections(self.request.skip_unavailable)
+            .into_iter()
             .map(|refusal| refusal_problem(refusal, cluster, Some(REPEAT)))
             .collect()
     }

@@ -21,6 +21,12 @@ impl leadership::Selection for Request {
     fn is_named(&self, topic: &str) -> bool {
         self.scope.has_name(topic)
     }
+
+    /// The request for the hidden topics has no list of partitions, so it can have no exclusions or
+    /// waves.
+    fn includes_hidden_topics(&self) -> bool {
+        self.scope == Scope::All && self.excluded.is_empty() && self.batch_size.is_none()
+    }
 }
 
 /// The partitions that need an election of this type.

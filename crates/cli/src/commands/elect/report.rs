@@ -162,7 +162,7 @@ pub(crate) fn report(
     interrupted: bool,
 ) -> Report {
     let row = |(partition, outcome): (TopicPartition, Outcome)| Row {
-        is_skipped: request.skip_unavailable && is_unavailable(&outcome),
+        is_skipped: request.skip_unavailable && outcome.is_unavailable(),
         before: Leader::of(before, &partition),
         after: Leader::of(after, &partition),
         detail: Failure::of(&outcome).and_then(|failure| {
@@ -193,14 +193,6 @@ pub(crate) fn report(
         brokers: before
             .zip(after)
             .map(|(before, after)| broker_rows(before, after)),
-    }
-}
-
-/// Whether the preferred replica is down, out of sync or incomplete.
-fn is_unavailable(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Failed(error) => error.code == ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE,
-        other => matches!(other, Outcome::Skipped(Obstacle::Gap(_))),
     }
 }
 

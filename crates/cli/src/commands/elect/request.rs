@@ -104,15 +104,6 @@ impl Request {
         Ok(request)
     }
 
-    /// Whether the election extends to the topics that the user may not describe. Their request
-    /// has no list of partitions, so it can have no exclusions, waves or comparison.
-    pub(crate) fn includes_hidden_topics(&self) -> bool {
-        self.scope == Scope::All
-            && self.excluded.is_empty()
-            && self.batch_size.is_none()
-            && !self.strict
-    }
-
     /// Whether to name the brokers that appear drained, which needs the metadata of all topics.
     /// With `--skip-unavailable`, the election is a scheduled one, and expects maintenance.
     pub(crate) fn reports_drains(&self) -> bool {

@@ -124,8 +124,8 @@ impl<'a> Election<'a> {
         self
     }
 
-    /// Runs [`Self::select`], [`Self::run_selected`], [`Self::elect_hidden`] and [`Self::conclude`], and
-    /// returns [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
+    /// Runs [`Self::select`], [`Self::run_with_hidden`] and [`Self::conclude`], and returns
+    /// [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,
@@ -134,14 +134,39 @@ impl<'a> Election<'a> {
     ) -> Result<bool, LeadershipError> {
         let selected = self.select(selection, &options, &mut notify).await?;
 
-        let includes_hidden = selection.includes_hidden_topics() && !options.strict;
-        self.run_selected(selection, &selected.partitions, options, notify)
+        let Selected {
+            cluster,
+            partitions,
+            ..
+        } = &selected;
+        self.run_with_hidden(selection, partitions, cluster, options, notify)
             .await?;
-        if includes_hidden {
-            self.elect_hidden(&selected.cluster).await?;
-        }
-        self.conclude(selection, &selected.cluster).await?;
+
+        // The controller has already decided each outcome, so a failed read does not fail the run.
+        let _ = self.conclude(selection, cluster).await;
         Ok(self.is_complete())
+    }
+
+    /// Runs [`Self::run_selected`], and then [`Self::elect_hidden`] if the `selection` includes the
+    /// hidden topics and the run is not strict. `before` is the metadata from before the election.
+    ///
+    /// Returns whether the whole cluster was covered, or `None` if the hidden topics were left out.
+    pub async fn run_with_hidden(
+        &mut self,
+        selection: &impl Selection,
+        partitions: &[TopicPartition],
+        before: &Cluster,
+        options: WaveOptions,
+        notify: impl FnMut(Event),
+    ) -> Result<Option<bool>, LeadershipError> {
+        let includes_hidden = selection.includes_hidden_topics() && !options.strict;
+        self.run_selected(selection, partitions, options, notify)
+            .await?;
+
+        if !includes_hidden {
+            return Ok(None);
+        }
+        self.elect_hidden(before).await.map(Some)
     }
 
     /// Reads the view on which a run would act. Unlike
@@ -417,8 +442,27 @@ impl<'a> Election<'a> {
     /// Whether every partition has its leader, and no broker is refused or demoted. The election has
     /// succeeded if this holds, and the run returned no error.
     pub fn is_complete(&self) -> bool {
-        let is_done = |outcome: &Outcome| matches!(outcome, Outcome::Changed | Outcome::NotNeeded);
-        self.outcomes.values().all(is_done) && !self.admissions.iter().any(Admission::has_objection)
+        self.has_succeeded(false)
+    }
+
+    /// Like [`Self::is_complete`]. With `skips_unavailable`, this accepts the partitions whose
+    /// preferred replicas are [unavailable](Outcome::is_unavailable).
+    pub fn has_succeeded(&self, skips_unavailable: bool) -> bool {
+        let is_accepted = |outcome: &Outcome| match outcome {
+            Outcome::Changed | Outcome::NotNeeded => true,
+            failure => skips_unavailable && failure.is_unavailable(),
+        };
+        self.outcomes.values().all(is_accepted) && self.objections(skips_unavailable).is_empty()
+    }
+
+    /// Returns the admissions that fail the election. With `skips_unavailable`, the gaps or the
+    /// demotion of an admitted broker do not fail it.
+    pub fn objections(&self, skips_unavailable: bool) -> Vec<&Admission> {
+        self.admissions
+            .iter()
+            .filter(|admission| admission.has_objection())
+            .filter(|admission| !admission.is_admitted() || !skips_unavailable)
+            .collect()
     }
 
     /// Returns the decisions of a run about the brokers that were not known to work as
