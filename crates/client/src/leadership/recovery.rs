@@ -40,7 +40,7 @@ use crate::{Admin, PartitionError, TopicSelection};
 ///
 /// ```no_run
 /// use klamm_client::Admin;
-/// use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
+/// use klamm_client::leadership::{JournalFile, Recovery, WaveOptions};
 ///
 /// # async fn recover(admin: &Admin) -> Result<(), Box<dyn std::error::Error>> {
 /// let view = Recovery::read_view(admin).await?;
@@ -55,21 +55,8 @@ use crate::{Admin, PartitionError, TopicSelection};
 /// recovery.run(options, |event| println!("{event:?}")).await?;
 ///
 /// // A partition that stays offline does not fail the run.
-/// let mut unfinished = recovery.unplanned(orders);
-/// for (id, partition) in recovery.partitions() {
-///     let has_succeeded = matches!(
-///         partition.outcome,
-///         RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
-///     );
-///     if !has_succeeded || recovery.unrestored_order(id).is_some() {
-///         unfinished.push(id.clone());
-///     }
-/// }
-/// for (id, partition) in recovery.aftermath(&forecast).await.partitions {
-///     if partition.is_below_min_isr() {
-///         unfinished.push(id);
-///     }
-/// }
+/// let aftermath = recovery.aftermath(&forecast).await;
+/// let unfinished = recovery.unfinished(orders, &aftermath);
 /// if !unfinished.is_empty() {
 ///     return Err(format!("the recovery is incomplete for {unfinished:?}").into());
 /// }
@@ -320,6 +307,32 @@ impl<'a> Recovery<'a> {
             .map(|(name, _, partition)| (name.clone(), partition.index))
             .filter(|id| select(&id.0, id.1) && !self.partitions.contains_key(id))
             .collect()
+    }
+
+    /// Returns the selected partitions that keep a run from being complete. They lack their planned
+    /// leader or their original order, are below their min ISR in the `aftermath`, or are
+    /// [unplanned](Self::unplanned).
+    pub fn unfinished(
+        &self,
+        select: impl Fn(&str, i32) -> bool,
+        aftermath: &Aftermath,
+    ) -> Vec<PartitionId> {
+        let mut unfinished = Vec::new();
+        for (id, partition) in &self.partitions {
+            let is_led = matches!(
+                partition.outcome,
+                RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
+            );
+            let state = aftermath.partitions.get(id);
+            let is_below_min_isr = state.is_some_and(PartitionAftermath::is_below_min_isr);
+
+            if !is_led || is_below_min_isr || self.unrestored_order(id).is_some() {
+                unfinished.push(id.clone());
+            }
+        }
+
+        unfinished.extend(self.unplanned(select));
+        unfinished
     }
 
     /// Returns the order that a partition must still get back, if a recovery has changed it.

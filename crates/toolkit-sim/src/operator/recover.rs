@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{PartitionId, RecoveryObstacle, RecoveryOptions};
-use klamm_client::leadership::{JournalFile, Recovery, RecoveryOutcome, WaveOptions};
+use klamm_client::leadership::{Aftermath, JournalFile, Recovery, WaveOptions};
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
 
@@ -161,17 +161,14 @@ impl Operator {
         let result = recovery.run(options, drop).await;
         self.note_unverified(&recovery.view().unverified);
         result?;
-        for (id, partition) in recovery.partitions() {
-            let is_led = matches!(
-                partition.outcome,
-                RecoveryOutcome::Recovered(_) | RecoveryOutcome::HasLeader(_)
-            );
-            if !is_led || recovery.unrestored_order(id).is_some() {
-                return Err(format!("the outcome of {id:?} is {:?}", partition.outcome).into());
-            }
-        }
-        if let [id, ..] = &recovery.unplanned(is_selected)[..] {
-            return Err(format!("{id:?} has no working leader").into());
+
+        // The operator does not read the aftermath, so no min ISR is known.
+        if let [id, ..] = &recovery.unfinished(is_selected, &Aftermath::default())[..] {
+            let detail = match recovery.partitions().get(id) {
+                Some(partition) => format!("the outcome of {id:?} is {:?}", partition.outcome),
+                None => format!("{id:?} has no working leader"),
+            };
+            return Err(detail.into());
         }
         self.world.check(|checker, cluster| {
             if spared.is_empty() {

@@ -76,7 +76,7 @@ pub(super) fn summary(report: &Report, look: Look) -> String {
         );
         text += &wrapped(UNPLANNED_ADVICE, "  ", look.width);
     }
-    let style = [Style::Bad, Style::Bold][usize::from(report.is_complete())];
+    let style = [Style::Bad, Style::Bold][usize::from(report.is_complete)];
     text + &closing(&totals(report), style, look)
 }
 

@@ -32,6 +32,10 @@ pub(super) struct Report {
     /// Whether the command has `--topic`, which the commands of the steps omit.
     #[serde(skip)]
     pub(super) has_selection: bool,
+    /// Whether the run has left no partition unfinished. For a forecast, whether every partition
+    /// would get its leader.
+    #[serde(skip)]
+    pub(super) is_complete: bool,
 }
 
 #[derive(Serialize)]
@@ -154,7 +158,14 @@ impl Report {
             steps = StepList::new(view, offline_steps(view)).recovering_with(&all);
         }
 
-        let unplanned = recovery.unplanned(|topic, index| args.selects(topic, index));
+        let is_selected = |topic: &str, index| args.selects(topic, index);
+        let unplanned = recovery.unplanned(is_selected);
+        let is_complete = if dry_run {
+            unplanned.is_empty() && partitions.iter().all(|row| row.result.is_success())
+        } else {
+            recovery.unfinished(is_selected, aftermath).is_empty()
+        };
+
         let unverified = [recovery.unverified_stops(), aftermath.unverified.clone()].concat();
         Self {
             dry_run,
@@ -162,6 +173,7 @@ impl Report {
             partitions,
             steps,
             has_selection: !args.topic.is_empty(),
+            is_complete,
             unplanned: Vec::from_iter(
                 unplanned
                     .iter()
@@ -183,14 +195,6 @@ impl Report {
     pub(super) fn unrestored(&self) -> usize {
         let rows = self.partitions.iter();
         rows.filter(|row| row.unrestored_order.is_some()).count()
-    }
-
-    /// Whether every partition has a leader as planned, its min ISR and its original order.
-    pub(super) fn is_complete(&self) -> bool {
-        self.partitions.iter().all(|row| row.result.is_success())
-            && self.unplanned.is_empty()
-            && (self.dry_run || self.unrestored() == 0)
-            && (self.dry_run || !self.partitions.iter().any(Row::is_below_min_isr))
     }
 }
 
@@ -282,11 +286,6 @@ impl Row {
             }
             _ => "run 'klamm check', then repeat this command",
         };
-    }
-
-    fn is_below_min_isr(&self) -> bool {
-        let sizes = self.in_sync.zip(self.min_isr);
-        sizes.is_some_and(|(in_sync, min_isr)| in_sync < min_isr)
     }
 
     pub(super) fn is_offline(&self, dry_run: bool) -> bool {

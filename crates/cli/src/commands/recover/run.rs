@@ -75,7 +75,7 @@ async fn recover(args: &RecoverArgs, target: &Target, out: &Output) -> Result<Ex
     let what = "the recovery is incomplete";
     let repeat = "repeat this command to finish";
     let result = match result {
-        Ok(Ok(())) if report.is_complete() => Ok(Exit::Done),
+        Ok(Ok(())) if report.is_complete => Ok(Exit::Done),
         Ok(Ok(())) if recovery.unconfirmed_stops().is_empty() => Ok(Exit::Failed),
         Ok(Ok(())) => Err(advise_on_stops(
             Problem::failure(what),
