@@ -102,8 +102,8 @@ async fn roll(
     let confirmed = preview::confirm(args, &roll, out);
     interrupt.run(UNCHANGED, confirmed).await?;
 
-    let options = args.options();
-    saved_drains::confirm_copies(options.drain_files, &options.recopied, &roll.view().cluster)?;
+    roll.confirm_copies()
+        .map_err(|error| saved_drains::compaction_problem(&error))?;
     execute::run(&advisor, &mut roll, path, file, &mut interrupt, out).await
 }
 

@@ -15,16 +15,6 @@ pub(crate) fn files() -> DrainFiles {
     state::directory().map(DrainFiles::new).unwrap_or_default()
 }
 
-/// Ends the compactions of the `recopied` brokers that `files` record.
-pub(crate) fn confirm_copies(
-    files: DrainFiles,
-    recopied: &BTreeSet<BrokerId>,
-    cluster: &Cluster,
-) -> Result<(), Problem> {
-    let confirmed = files.with_recopied(recopied).confirm_copies(cluster);
-    confirmed.map_err(|error| compaction_problem(&error))
-}
-
 /// Explains why the compaction of a broker that has copied its replicas again is still recorded.
 pub(crate) fn compaction_problem(error: &PlanFileError) -> Problem {
     Problem::failure("failed to end a recorded compaction in a drain's default file")

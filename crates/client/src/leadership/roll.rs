@@ -43,8 +43,8 @@ pub use self::event::{RollEvent, RollWait, StopCause, WaitReason};
 pub use self::options::{RollOptions, RollPart};
 use self::run::Run;
 use super::{
-    Admission, LeadershipError, RollFile, ViewOptions, ViewPoller, observe_with_elr, read_view,
-    require_alter,
+    Admission, LeadershipError, PlanFileError, RollFile, ViewOptions, ViewPoller, observe_with_elr,
+    read_view, require_alter,
 };
 use crate::{Admin, ServerAddress, TopicSelection};
 
@@ -267,6 +267,15 @@ impl<'a> Roll<'a> {
         view.retain_topics(&self.is_checked);
         self.plan
             .forecast(&view, &self.view.cluster, self.active_controller, parallel)
+    }
+
+    /// Ends the compactions of the [recopied](RollOptions::recopied) brokers in the default files
+    /// of drains. Call this before a run, once the operator has confirmed the roll.
+    pub fn confirm_copies(&self) -> Result<(), PlanFileError> {
+        let files = self.options.drain_files.clone();
+        files
+            .with_recopied(&self.options.recopied)
+            .confirm_copies(&self.view.cluster)
     }
 
     /// Restarts the remaining nodes. `restart` may return before the node has stopped, and its

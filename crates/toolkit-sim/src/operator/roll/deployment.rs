@@ -328,7 +328,13 @@ impl<'a> Deployment<'a> {
             history: &self.history,
         };
         let roll = &mut advising.roll;
+        if roll.finished_at_ms().is_some() {
+            self.record_result(roll, true);
+            return Ok(());
+        }
+
         self.operator.prompt().await;
+        roll.confirm_copies()?;
         let run = roll.run_verified(
             &mut file,
             |node| self.restart(node),
