@@ -80,7 +80,7 @@ pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
     CancelOptions, CancelResult, Cancellation, ReassignError, ReassignEvent, ReassignOptions,
-    ReassignReport, Reassigner,
+    ReassignReport, ReassignShortfall, Reassigner,
 };
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,

@@ -42,7 +42,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 pub use cancel::{CancelOptions, CancelResult, Cancellation};
-pub use report::ReassignReport;
+pub use report::{ReassignReport, ReassignShortfall};
 
 use self::regulator::Regulator;
 use super::{Admission, DrainFiles, Event, LeadershipError, ReassignmentJournalFile, read_view};

@@ -10,8 +10,8 @@ use klamm_client::leadership::plan::{
     PlacementObstacle, ReassignmentGoal, ReassignmentState, ReplicaDirs,
 };
 use klamm_client::leadership::{
-    CancelOptions, ReassignError, ReassignEvent, ReassignOptions, ReassignReport, Reassigner,
-    ReassignmentJournalFile,
+    CancelOptions, ReassignError, ReassignEvent, ReassignOptions, ReassignReport,
+    ReassignShortfall, Reassigner, ReassignmentJournalFile,
 };
 use tokio::time::{sleep, timeout};
 
@@ -207,7 +207,7 @@ impl Operator {
             }
         }
         if let Err(error) = &mut prepared {
-            reassigner.demote_refused(error).await;
+            reassigner.abandon(error).await?;
         }
         prepared?;
         self.note_unverified(&reassigner.view().unverified);
@@ -247,9 +247,9 @@ impl Operator {
         });
         let Some(result) = self.until_ctrl_c(result).await else {
             self.trace("the operator presses Ctrl-C");
-            reassigner.restore_throttle().await;
-            self.check_rates_raised(&reassigner);
-            reassigner.stop_dir_moves().await?;
+            reassigner
+                .wind_down(|restored| self.check_rates_raised(restored))
+                .await?;
             self.check_dirs(&ReplicaDirs::new());
             return Err(Killed.into());
         };
@@ -262,12 +262,13 @@ impl Operator {
             self.trace("the operator restores the min ISR that klamm has named");
             self.world.cluster().reset_min_isrs();
         }
-        let mut report = reassigner.report();
-        if !std::mem::take(&mut report.suspended_retention).is_empty() {
+        let mut shortfalls = reassigner.shortfalls();
+        if shortfalls.contains(&ReassignShortfall::SuspendedRetention) {
             self.trace("the operator restarts the broker that klamm has named");
             self.world.cluster().dirs.needs_restart = false;
+            shortfalls.retain(|shortfall| *shortfall != ReassignShortfall::SuspendedRetention);
         }
-        require_complete(&report)?;
+        require_complete(shortfalls.is_empty(), &reassigner.report())?;
         self.world
             .check(|checker, cluster| checker.check_relocated(cluster, targets));
         if !targets.is_empty() {
@@ -313,7 +314,7 @@ impl Operator {
             cordoned.is_none()
                 || !matches!(state, ReassignmentState::Failed(why) if why.contains("cordoned"))
         });
-        require_complete(&report)?;
+        require_complete(report.is_complete(), &report)?;
         self.world
             .check(|checker, cluster| checker.check_cancelled(cluster, cordoned));
         self.check_dirs(&ReplicaDirs::new());
@@ -349,8 +350,8 @@ fn printed_throttle(error: &str) -> Option<u64> {
 }
 
 /// The operator also repeats a run that has named a throttle which it could not remove.
-fn require_complete(report: &ReassignReport) -> Exit {
-    match report.is_complete() && report.unrestored.is_empty() {
+fn require_complete(has_succeeded: bool, report: &ReassignReport) -> Exit {
+    match has_succeeded && report.unrestored.is_empty() {
         true => Ok(()),
         false => Err(format!("the result is {report:?}").into()),
     }

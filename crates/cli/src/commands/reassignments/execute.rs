@@ -17,10 +17,12 @@ use std::time::Duration;
 
 use clap::Args;
 use klamm_client::Admin;
-use klamm_client::leadership::{ReassignEvent, ReassignOptions, ReassignReport, Reassigner};
+use klamm_client::leadership::{
+    ReassignEvent, ReassignOptions, ReassignReport, ReassignShortfall, Reassigner,
+};
 use klamm_plan::{DirMove, SettingSource, TemporaryConfig, UnverifiedSet, View};
 
-use self::problems::{CONTINUE, UNFINISHED, require_reassigned, require_retention};
+use self::problems::{CONTINUE, UNFINISHED};
 use self::status::Status;
 use self::summary::Summary;
 use super::file::{File, Targets};
@@ -134,7 +136,7 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
         let goal = file.goal();
         add_fallback_server(reassigner.view(), &goal.remove_brokers);
 
-        let lowered = unrecorded::problem(&file, path, &reassigner);
+        let lowered = unrecorded::from_file(&file, path, &reassigner);
         let rollback = rollback::keep(&reassigner, &targets, &log_dirs, &journal)?;
         if let Some(path) = &rollback {
             let steps = rollback::prerequisites(&reassigner, &targets);
@@ -196,13 +198,12 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             Some(Problem::failure(what).next("wait with 'klamm reassignments --wait 24h'"))
         } else {
             lowered
-                .or_else(|| goal::require_filled(&goal, reassigner.view(), args).err())
-                .or_else(|| goal::require_listed(&goal, reassigner.view()).err())
         };
-        summary.add_results(
-            &report,
-            report.is_complete() && omission.is_none() && stop.is_none(),
-        );
+        let shortfall = reassigner.shortfalls().into_iter().next();
+        // The summary does not count a remaining throttle, even in a strict run.
+        let is_complete =
+            report.is_complete() && matches!(shortfall, None | Some(ReassignShortfall::Unrestored));
+        summary.add_results(&report, is_complete && omission.is_none() && stop.is_none());
         summary.add_caveats(&before, &reassigner);
         let shown = summary.show(args.output, out);
         journal::warn_of_unrestored(&report, out);
@@ -212,21 +213,32 @@ pub(super) fn run(path: &Path, args: &ReassignmentsArgs, out: &Output) -> Result
             }
             return conclude(Err(stop), shown, out);
         }
-        let result = require_reassigned(&report, wait).and_then(|()| match omission {
-            Some(problem) => Err(problem),
-            None => require_restored(&report, args.strict.strict),
-        });
 
-        let result = result
-            .and_then(|()| require_retention(&report))
-            .and_then(|()| goal::require_empty(&goal, &report, reassigner.throttle(), args));
-        if result.is_ok() {
+        let problem = match shortfall {
+            Some(ReassignShortfall::Unfinished) => Some(problems::unfinished(&report, wait)),
+            _ if omission.is_some() => omission,
+            Some(ReassignShortfall::LoweredMinIsr) => Some(unrecorded::from_throttles(&report)),
+            Some(ReassignShortfall::EmptyBroker(id)) => Some(goal::empty_broker(id, &goal, args)),
+            Some(ReassignShortfall::UnlistedLogDir(id, dir)) => Some(goal::unlisted_dir(id, &dir)),
+            Some(ReassignShortfall::Unrestored) => Some(journal::unrestored_problem()),
+            Some(ReassignShortfall::SuspendedRetention) => {
+                Some(problems::suspended_retention(&report))
+            }
+            Some(ReassignShortfall::RemainingReplicas) => Some(goal::remaining_replicas(
+                &goal,
+                &report,
+                reassigner.throttle(),
+                args,
+            )),
+            None => None,
+        };
+        if problem.is_none() {
             election::show_remaining(path, &targets, &report, reassigner.view(), out);
             goal::show_last_steps(&goal, reassigner.view(), &report, args, out);
             emptied::show(&admin, &goal, reassigner.view(), out).await;
             show_foreign_rates(&report, reassigner.view(), out);
         }
-        conclude(result.map(|()| Exit::Done), shown, out)
+        conclude(problem.map_or(Ok(Exit::Done), Err), shown, out)
     })
 }
 
@@ -255,11 +267,7 @@ async fn confirm<'a>(
         options.skip_deleted |= file.proves_deletions(&reassigner.view().cluster);
         if let Err(mut error) = reassigner.prepare(targets, options).await {
             if !args.dry_run {
-                reassigner.demote_refused(&mut error).await;
-            }
-            // A file that has become invalid must not keep an earlier run's configs in place.
-            if !args.dry_run && !reassigner.report().unrestored.is_empty() {
-                journal::clean_up(&mut reassigner, out).await?;
+                journal::abandon(&mut reassigner, &mut error, out).await?;
             }
             return Err(problems::of_preparation(error, reassigner.view()));
         }
@@ -328,11 +336,7 @@ async fn wind_down(reassigner: &mut Reassigner<'_>, out: &Output) {
 
     let warned = reassigner.warnings().len();
     let mut is_restored = false;
-    let stop = async {
-        reassigner.restore_throttle().await;
-        is_restored = true;
-        reassigner.stop_dir_moves().await
-    };
+    let stop = reassigner.wind_down(|_| is_restored = true);
     let stopped = Interrupt::new().race(Box::pin(stop)).await;
     if !is_restored {
         out.warn("the copies may keep a lowered rate until you repeat this command");
@@ -402,15 +406,4 @@ fn show_rollback(
     let action = steps.join(", then ");
     out.talk(&format!("To undo this reassignment, {action}:"));
     out.commands(&[command::planned(&line)]);
-}
-
-fn require_restored(report: &ReassignReport, strict: bool) -> Result<(), Problem> {
-    if !report
-        .unrestored
-        .keys()
-        .any(|it| strict || !it.is_throttle())
-    {
-        return Ok(());
-    }
-    Err(journal::unrestored_problem())
 }

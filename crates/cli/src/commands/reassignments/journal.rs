@@ -194,15 +194,18 @@ pub(super) fn unrestored_problem() -> Problem {
         .next("resolve the causes above, and repeat this command")
 }
 
-/// Restores the configs that are no longer needed, and names those that remain.
-pub(super) async fn clean_up(reassigner: &mut Reassigner<'_>, out: &Output) -> Result<(), Problem> {
-    reassigner
-        .restore_configs()
-        .await
-        .map_err(restoration_problem)?;
-    let report = reassigner.report();
-    out.talk(&restored(&report));
-    warn_of_unrestored(&report, out);
+/// Cleans up after a failed preparation, and names the configs that remain.
+pub(super) async fn abandon(
+    reassigner: &mut Reassigner<'_>,
+    error: &mut ReassignError,
+    out: &Output,
+) -> Result<(), Problem> {
+    let had_configs = reassigner.abandon(error).await;
+    if had_configs.map_err(restoration_problem)? {
+        let report = reassigner.report();
+        out.talk(&restored(&report));
+        warn_of_unrestored(&report, out);
+    }
     Ok(())
 }
 

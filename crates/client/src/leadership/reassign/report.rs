@@ -48,6 +48,26 @@ pub struct ReassignReport {
     pub remaining_replicas: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
 }
 
+/// A reason why a run that has returned no error has not succeeded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ReassignShortfall {
+    /// An existing partition has not completed.
+    Unfinished,
+    /// A run with another journal appears to have left a min ISR
+    /// [lowered](ReassignReport::unrecorded).
+    LoweredMinIsr,
+    /// The goal fills this broker, but it has no replica, although partitions could move to it.
+    EmptyBroker(BrokerId),
+    /// The goal empties this log directory, but it is offline, or its broker has not listed it.
+    UnlistedLogDir(BrokerId, String),
+    /// A min ISR or a cordon is not restored. In a strict run, a throttle counts too.
+    Unrestored,
+    /// A broker needs a restart to [apply retention](ReassignReport::suspended_retention) again.
+    SuspendedRetention,
+    /// Replicas that the goal removes [remain](ReassignReport::remaining_replicas).
+    RemainingReplicas,
+}
+
 impl ReassignReport {
     /// Counts the partitions whose reassignment has completed.
     pub fn completed(&self) -> usize {
@@ -69,18 +89,65 @@ impl ReassignReport {
     /// restored, and no broker needs a restart. A throttle can [remain](Self::unrestored) on a
     /// broker that is down, or for another reassignment.
     pub fn is_complete(&self) -> bool {
-        let all_finished = self.completed() + self.deleted().count() == self.partitions.len();
-        let has_weakened_config = !self.unrestored.keys().all(TemporaryConfig::is_throttle)
-            || self.unrecorded.iter().any(|min_isr| min_isr.looks_lowered);
+        self.shortfalls(None, false).is_empty()
+    }
 
-        all_finished
-            && self.remaining_replicas.is_empty()
-            && !has_weakened_config
-            && self.suspended_retention.is_empty()
+    /// `of_goal` needs the view, which a report does not have.
+    fn shortfalls(
+        &self,
+        of_goal: Option<ReassignShortfall>,
+        is_strict: bool,
+    ) -> Vec<ReassignShortfall> {
+        let mut shortfalls = Vec::new();
+        if self.completed() + self.deleted().count() < self.partitions.len() {
+            shortfalls.push(ReassignShortfall::Unfinished);
+        }
+        if self.unrecorded.iter().any(|min_isr| min_isr.looks_lowered) {
+            shortfalls.push(ReassignShortfall::LoweredMinIsr);
+        }
+        shortfalls.extend(of_goal);
+
+        let must_be_restored = |config: &TemporaryConfig| is_strict || !config.is_throttle();
+        if self.unrestored.keys().any(must_be_restored) {
+            shortfalls.push(ReassignShortfall::Unrestored);
+        }
+        if !self.suspended_retention.is_empty() {
+            shortfalls.push(ReassignShortfall::SuspendedRetention);
+        }
+        if !self.remaining_replicas.is_empty() {
+            shortfalls.push(ReassignShortfall::RemainingReplicas);
+        }
+        shortfalls
     }
 }
 
 impl Reassigner<'_> {
+    /// Returns the reasons why the run has not succeeded, in the order in which to resolve them.
+    /// Unlike [`ReassignReport::is_complete`], this also covers the brokers to fill, the log
+    /// directories that cannot be read, and the throttles of a strict run.
+    pub fn shortfalls(&self) -> Vec<ReassignShortfall> {
+        self.report()
+            .shortfalls(self.unmet_goal(), self.options.strict)
+    }
+
+    fn unmet_goal(&self) -> Option<ReassignShortfall> {
+        let goal = &self.options.goal;
+        let is_empty = |id: &&BrokerId| {
+            let mut partitions = self.view.cluster.partitions();
+            partitions.all(|(.., partition)| !partition.replicas.contains(id))
+        };
+        if let Some(&id) = goal.add_brokers.iter().find(is_empty)
+            && let Ok(placed) = goal.place(&self.view, &Default::default())
+            && !placed.assignments.is_empty()
+        {
+            return Some(ReassignShortfall::EmptyBroker(id));
+        }
+
+        let mut dirs = goal.removed_log_dirs(&self.view);
+        let (id, path, _) = dirs.find(|(.., dir)| dir.is_none())?;
+        Some(ReassignShortfall::UnlistedLogDir(id, path.to_owned()))
+    }
+
     /// Judges the latest view.
     pub fn report(&self) -> ReassignReport {
         let schedule = &self.schedule;

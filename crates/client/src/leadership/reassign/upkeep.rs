@@ -23,6 +23,32 @@ impl Reassigner<'_> {
         result
     }
 
+    /// Cleans up after [`Self::prepare`] has failed with `error`, unless that was a preview. This
+    /// [demotes](Self::demote_refused) the refused brokers, and then restores the configs of an
+    /// earlier run. Returns whether the journal had any such configs.
+    pub async fn abandon(&mut self, error: &mut ReassignError) -> Result<bool, ReassignError> {
+        self.demote_refused(error).await;
+
+        // A file that has become invalid must not keep an earlier run's configs in place.
+        let has_configs = !self.report().unrestored.is_empty();
+        if has_configs {
+            Box::pin(self.restore_configs()).await?;
+        }
+        Ok(has_configs)
+    }
+
+    /// Cleans up after the future of [`Self::run`] was dropped. This [restores the
+    /// throttle](Self::restore_throttle), calls `on_restored`, and then [cancels the
+    /// moves](Self::stop_dir_moves) between log directories.
+    pub async fn wind_down(
+        &mut self,
+        on_restored: impl FnOnce(&Self),
+    ) -> Result<(), ReassignError> {
+        self.restore_throttle().await;
+        on_restored(self);
+        self.stop_dir_moves().await
+    }
+
     /// Whether a min ISR is still lowered, although no reassignment of its topic is underway.
     pub fn has_leftover_min_isr(&self) -> bool {
         let journal = self.file.journal();

@@ -15,17 +15,16 @@ use crate::ui::table::{abridged, named_brokers, plural};
 
 const NEXT_FILE: &str = "remaining.json";
 
-/// Fails if a broker or a log directory that the goal removes still has a selected replica.
-pub(super) fn require_empty(
+/// Names the selected replicas that a broker or a log directory to remove still has.
+pub(super) fn remaining_replicas(
     goal: &ReassignmentGoal,
     report: &ReassignReport,
     throttle: u64,
     args: &ReassignmentsArgs,
-) -> Result<(), Problem> {
+) -> Problem {
     let remaining = &report.remaining_replicas;
     let ids = abridged(remaining.keys(), MAX_NAMED);
     let what = match remaining.len() {
-        0 => return Ok(()),
         _ if !goal.remove_log_dirs.is_empty() => {
             format!(
                 "a log directory of {} still has replicas",
@@ -42,47 +41,33 @@ pub(super) fn require_empty(
 
     let mut execute = super::arguments(NEXT_FILE, args);
     execute.extend(["--throttle".to_owned(), throttle.to_string()]);
-    Err(Problem::failure(what)
+    Problem::failure(what)
         .because(format!(
             "the file does not move these partitions, which may be newer than it: {}",
             abridged(names, MAX_NAMED)
         ))
         .next("keep the broker running, and move them too:")
-        .commands(vec![generate_again(goal, args), command_line(&execute)]))
+        .commands(vec![generate_again(goal, args), command_line(&execute)])
 }
 
-/// Fails if a log directory that the goal empties cannot show that it is empty.
-pub(super) fn require_listed(goal: &ReassignmentGoal, view: &View) -> Result<(), Problem> {
-    match goal.removed_log_dirs(view).find(|(.., dir)| dir.is_none()) {
-        Some((id, path, _)) => Err(Problem::failure(format!(
-            "log directory {path} of broker {id} may still have replicas"
-        ))
+/// Reports a log directory that the goal empties, and that cannot show that it is empty.
+pub(super) fn unlisted_dir(id: BrokerId, path: &str) -> Problem {
+    let what = format!("log directory {path} of broker {id} may still have replicas");
+    Problem::failure(what)
         .because("it is offline, or the broker has not listed it")
-        .next("repair the broker as 'klamm check' advises, and repeat this command")),
-        None => Ok(()),
-    }
+        .next("repair the broker as 'klamm check' advises, and repeat this command")
 }
 
-/// Fails if a broker to fill has received nothing, although other partitions could move to it.
-pub(super) fn require_filled(
+/// Reports a broker to fill that has received nothing, although other partitions could move to it.
+pub(super) fn empty_broker(
+    id: BrokerId,
     goal: &ReassignmentGoal,
-    view: &View,
     args: &ReassignmentsArgs,
-) -> Result<(), Problem> {
-    let is_empty = |id: &&BrokerId| {
-        view.cluster
-            .partitions()
-            .all(|(.., it)| !it.replicas.contains(id))
-    };
-    match goal.add_brokers.iter().find(is_empty) {
-        Some(id) if count_moves(goal, view) > 0 => {
-            Err(Problem::failure(format!("broker {id} is still empty"))
-                .because("the topics have changed since the file was generated")
-                .next("generate another file, and execute it:")
-                .commands(vec![generate_again(goal, args)]))
-        }
-        _ => Ok(()),
-    }
+) -> Problem {
+    Problem::failure(format!("broker {id} is still empty"))
+        .because("the topics have changed since the file was generated")
+        .next("generate another file, and execute it:")
+        .commands(vec![generate_again(goal, args)])
 }
 
 /// Prints the steps that follow a successful run.

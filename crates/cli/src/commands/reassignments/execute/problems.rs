@@ -108,8 +108,8 @@ pub(super) fn of_execution(error: ReassignError, view: &View) -> Problem {
     Problem::failure(what).because(error.to_string()).next(next)
 }
 
-/// Fails unless every partition has been reassigned within `wait`.
-pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Result<(), Problem> {
+/// Names the partitions that have not been reassigned within `wait`.
+pub(super) fn unfinished(report: &ReassignReport, wait: Duration) -> Problem {
     let running = format!("still running after {}", Shown(wait));
     let waiting = format!("not started within {}", Shown(wait));
     let partitions = report.partitions.iter();
@@ -122,9 +122,6 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         };
         Some((format!("{name}-{index}"), cause))
     }));
-    if causes.is_empty() {
-        return Ok(());
-    }
     let next = match report.unrestored.is_empty() && report.underway.is_empty() {
         true => {
             "the journal has nothing to restore; resolve the causes, run 'klamm check', and \
@@ -132,18 +129,15 @@ pub(super) fn require_reassigned(report: &ReassignReport, wait: Duration) -> Res
         }
         false => CONTINUE,
     };
-    Err(Problem::failure("not all partitions were reassigned")
+    Problem::failure("not all partitions were reassigned")
         .because(causes.join("\n"))
-        .next(next))
+        .next(next)
 }
 
-/// Fails if a move may have ended the retention of a replica.
-pub(super) fn require_retention(report: &ReassignReport) -> Result<(), Problem> {
+/// Names the brokers that apply no retention to some replicas until they restart.
+pub(super) fn suspended_retention(report: &ReassignReport) -> Problem {
     let suspended = &report.suspended_retention;
     let brokers: BTreeSet<_> = suspended.keys().map(|&(_, broker)| broker).collect();
-    if brokers.is_empty() {
-        return Ok(());
-    }
 
     let replicas = suspended.iter().map(|(((name, index), broker), cause)| {
         (format!("{name}-{index} on broker {broker}"), cause)
@@ -155,10 +149,10 @@ pub(super) fn require_retention(report: &ReassignReport) -> Result<(), Problem> 
         "{} may apply no retention or compaction to some partitions until a restart",
         named_brokers(&brokers)
     );
-    Err(Problem::failure(what)
+    Problem::failure(what)
         .because(by_cause(replicas).join("\n"))
         .next("restart with your own COMMAND before those logs fill a disk, and then repeat this command:")
-        .commands(vec![command::klamm(&roll)]))
+        .commands(vec![command::klamm(&roll)])
 }
 
 fn incompatible(what: &str, refusals: &[Admission], view: &View) -> Problem {

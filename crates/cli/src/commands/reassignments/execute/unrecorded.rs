@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use klamm_client::leadership::Reassigner;
+use klamm_client::leadership::{ReassignReport, Reassigner};
 use klamm_plan::{TemporaryConfig, Unverified};
 
 use crate::commands::reassignments::MAX_NAMED;
@@ -31,13 +31,9 @@ pub(super) fn unverified(prepared: &Reassigner<'_>) -> Option<Unverified> {
     })
 }
 
-/// Returns the failure of a run whose file or cluster shows that a min ISR is still lowered.
-pub(super) fn problem(file: &File, path: &Path, prepared: &Reassigner<'_>) -> Option<Problem> {
-    from_file(file, path, prepared).or_else(|| from_throttles(prepared))
-}
-
-/// A generated file has the original values.
-fn from_file(file: &File, path: &Path, prepared: &Reassigner<'_>) -> Option<Problem> {
+/// Returns the failure of a run whose file shows that a min ISR is still lowered. A generated file
+/// has the original values.
+pub(super) fn from_file(file: &File, path: &Path, prepared: &Reassigner<'_>) -> Option<Problem> {
     let journaled = prepared.report().unrestored;
     let planned = BTreeSet::from_iter(prepared.plan().assignments().map(|it| &*it.partition.0));
     let lowered = file.min_isr_overrides.iter().filter(|it| {
@@ -66,12 +62,11 @@ fn from_file(file: &File, path: &Path, prepared: &Reassigner<'_>) -> Option<Prob
     ))
 }
 
-fn from_throttles(prepared: &Reassigner<'_>) -> Option<Problem> {
-    let mut lowered = prepared.report().unrecorded;
-    lowered.retain(|it| it.looks_lowered);
-    if lowered.is_empty() {
-        return None;
-    }
+/// Names the min ISRs whose values and throttles show that they are still lowered.
+pub(super) fn from_throttles(report: &ReassignReport) -> Problem {
+    let mut lowered = report.unrecorded.clone();
+    lowered.retain(|min_isr| min_isr.looks_lowered);
+
     let mut commands = Vec::new();
     for it in lowered.iter().take(MAX_NAMED) {
         // As separate commands, the second could remove the trace after the first has failed.
@@ -86,13 +81,13 @@ fn from_throttles(prepared: &Reassigner<'_>) -> Option<Problem> {
         Vec::from_iter(lowered.iter().map(|it| &it.topic)),
         MAX_NAMED,
     );
-    Some(advise(
+    advise(
         Problem::failure(format!("{MIN_ISR} of {topics} may still be lowered")).because(
             "the value and the throttles are those that an interrupted --execute leaves, and this \
              journal has no record of them",
         ),
         commands,
-    ))
+    )
 }
 
 fn advise(problem: Problem, mut commands: Vec<String>) -> Problem {
