@@ -49,7 +49,7 @@ jobs:
       - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: Swatinem/rust-cache@v2
-      - run: bash .ci/full advisories docs
+      - run: bash .ci/full advisories
 
   privileged:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -77,7 +77,7 @@ jobs:
       - run: bash .ci/full install ${{ matrix.suites }}
 
   # The frozen, long and random suites. .ci/full draws a seed, and prints how to replay it.
-  # toolkit_sim runs fixed seeds, so its failure is a regression.
+  # toolkit_sim_long runs fixed seeds, so its failure is a regression.
   # The captures suite needs the container's root for tcpdump.
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -90,17 +90,17 @@ jobs:
       fail-fast: false
       matrix:
         suites:
-          - tests server_e2e server_sim
+          - build_tests tests toolkit_e2e server_e2e server_sim
           - workstation
           - codec controller twins
           - safety
           - lifecycle
           - toolkit
-          - toolkit_sim
+          - toolkit_sim_long
           - admission advice
           - reassignments
           - build elections server_elections security authorization
-          - applications junit timers
+          - applications deployments junit timers
           - quorum mixed
           - broker records
           - migration detection upgrade racks

@@ -119,7 +119,7 @@ fn regression_seeds_pass() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn seeds_pass_and_cover_every_fault() {
     let campaign = Campaign {
         seeds: DEFAULT_SEEDS,

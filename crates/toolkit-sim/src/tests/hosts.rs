@@ -57,7 +57,7 @@ fn seeded_hosts_keep_refusals_and_end_even() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn many_seeded_hosts_keep_refusals_and_end_even() {
     pass_seeds(4..40);
 }

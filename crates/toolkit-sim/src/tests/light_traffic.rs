@@ -1,6 +1,6 @@
 //! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
 //!
-//! `cargo test --release -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs elections at
+//! `cargo test --profile sim -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs elections at
 //! each of nine rates, from a record every 5 s to one every 10 minutes on each partition. It does
 //! so for one partition, whose past decides, and for 1,000, among which one may look steady.
 
@@ -83,13 +83,13 @@ fn random_traffic_fails_no_healthy_broker() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn random_traffic_on_one_partition_fails_under_one_percent_of_the_trials() {
     assert_rare_failures_at_any_rate(1);
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn random_traffic_on_many_partitions_fails_under_one_percent_of_the_trials() {
     assert_rare_failures_at_any_rate(MANY_PARTITIONS);
 }

@@ -37,13 +37,13 @@ fn pause_before_the_election_admits_no_rejecting_broker() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn pause_at_any_second_admits_no_rejecting_leader_of_one_partition() {
     pause_at_each_second(1);
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn pause_at_any_second_admits_no_rejecting_leader_of_two_partitions() {
     pause_at_each_second(4);
 }
@@ -57,7 +57,7 @@ fn interrupted_search_admits_no_rejecting_broker() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn interruption_at_any_second_admits_no_rejecting_broker() {
     for scenario in rejecting_brokers(1) {
         let election = Timeline::of(&scenario).election;

@@ -116,7 +116,7 @@ fn restarts_with_the_hooks_keep_the_replica_orders() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn ten_cycles_of_restarts_keep_the_replica_orders() {
     let (mut changed, mut total) = (0, 0);
     for (brokers, replication_factor) in [(3, 2), (3, 3), (12, 2), (12, 3)] {
@@ -388,7 +388,7 @@ fn stop_during_the_trial_of_the_timer_demotes_no_broker() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn stop_at_any_moment_of_the_timer_demotes_no_broker() {
     for replication_factor in [2, 3] {
         for stopped in [1, 2, 3].map(BrokerId) {
@@ -534,7 +534,7 @@ fn aged_broker_hands_over_while_its_lookups_run() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn aged_broker_with_4000_leaders_hands_over_while_its_lookups_run() {
     hand_over_aged(4_000);
 }

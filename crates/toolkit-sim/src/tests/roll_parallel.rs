@@ -186,7 +186,7 @@ fn brokers_of_the_same_partitions_restart_in_turn() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn large_cluster_rolls_in_a_fifth_of_the_time_of_its_restarts() {
     let fleet = large();
     let in_turn = fleet.downtime * fleet.brokers.unsigned_abs();
@@ -197,19 +197,19 @@ fn large_cluster_rolls_in_a_fifth_of_the_time_of_its_restarts() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn medium_cluster_stops_a_bad_change_in_each_step() {
     medium().stop_bad_change_in_each_step();
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn medium_cluster_loses_a_broker_in_each_step() {
     medium().lose_broker_in_each_step();
 }
 
 #[test]
-#[ignore = "slow; `.ci/full toolkit_sim` runs it"]
+#[ignore = "slow; `.ci/full toolkit_sim_long` runs it"]
 fn medium_cluster_continues_each_interrupted_step() {
     medium().interrupt_each_step(2);
 }
