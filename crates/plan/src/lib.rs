@@ -85,6 +85,7 @@ pub use view::gap::{
 pub use view::merge::{Difference, Snapshots};
 pub use view::replication::StalledLink;
 pub use view::replication::{LagExplanation, LagTracker, OffsetResult, OffsetSample, ReplicaLag};
+pub use view::size::LogSize;
 pub use view::unfit::Unfit;
 pub use view::unverified::{Ground, Subject, Unverified, UnverifiedSet};
 pub use view::voters::{VoterFault, VoterFaultKind, VoterProbes};

@@ -6,6 +6,7 @@ pub(crate) mod gap;
 pub(crate) mod hang;
 pub(crate) mod merge;
 pub(crate) mod replication;
+pub(crate) mod size;
 pub(crate) mod standing;
 pub(crate) mod unfit;
 pub(crate) mod unverified;

@@ -424,9 +424,13 @@ fn explain_stuck(state: &ReassignmentState) -> Option<String> {
         WaitCause::OldReplicasDown(_) => {
             format!("{cause}; if they are lost, accept that leader with --force-broker ID")
         }
-        WaitCause::UntestedSuccessor(_) | WaitCause::UnknownSize(_) => {
+        WaitCause::UntestedSuccessor(_) => {
             format!("{cause}; repair the leader, or accept the new broker with --force-broker ID")
         }
+        WaitCause::UnknownSize(_) => format!(
+            "{cause}; repair the leader of that copy or klamm's connection to it, or accept the \
+             new broker with --force-broker ID"
+        ),
         _ => cause.to_string(),
     })
 }

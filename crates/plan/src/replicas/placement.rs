@@ -174,8 +174,9 @@ pub fn place_replicas(
             match options.slots(view, name, partition, &candidates, trimmer.as_mut()) {
                 Ok(slots) => {
                     changed.push(partition);
-                    let bytes = view.partition_bytes(&(name.clone(), partition.index));
-                    drafts.push(Draft::new(slots, bytes.unwrap_or_default()));
+                    // The execution checks the free space again, and waits for an unknown size.
+                    let size = view.partition_size(&(name.clone(), partition.index));
+                    drafts.push(Draft::new(slots, size.lower_bound()));
                 }
                 Err(obstacle) => {
                     reject(obstacle, (name.clone(), partition.index));

@@ -245,7 +245,7 @@ fn running_reassignments_reserve_space() {
     assert_eq!(target(&view), BrokerId(3));
     for leader in [Some(BrokerId(3)), None] {
         view.cluster.partition_mut("t", 0).unwrap().leader = leader;
-        assert_eq!(view.disk_space()[&BrokerId(2)].pending_bytes, 300);
+        assert_eq!(view.disk_space()[&BrokerId(2)].pending.known(), Some(300));
     }
 }
 
@@ -306,7 +306,7 @@ fn copy_time_follows_the_busiest_sender_or_receiver() {
         let assignments = place_replicas(&view, &options, |_, _| true).unwrap();
         let effort = klamm_plan::ReassignmentEffort::new(&view, &assignments);
         let seconds = effort.copy_time(10).as_secs();
-        (effort.bytes, effort.leader_changes, seconds)
+        (effort.size.known().unwrap(), effort.leader_changes, seconds)
     };
     assert_eq!(effort(&[&[1], &[1]], options(3, &[])), (400, 0, 40));
     assert_eq!(effort(&[&[1, 2], &[2, 1]], options(0, &[1])), (200, 1, 20));

@@ -3,6 +3,7 @@
 mod changes;
 mod dirs;
 mod focus;
+mod sizes;
 mod throttle;
 
 use std::collections::BTreeMap;
@@ -269,46 +270,6 @@ fn untested_broker_replaces_no_faulty_leader() {
 
         run.schedule.record_hand_over(ids(&[4]), run.now);
         assert_eq!(run.next_leaders(), list(&[4]), "{status:?}");
-    }
-}
-
-#[test]
-fn copy_waits_for_the_size_that_a_faulty_leader_hides() {
-    // A leader that only times out may be behind a firewall, which hides the size for good.
-    for (is_refusing, is_forced, copies) in [(true, false, 0), (false, false, 1), (true, true, 1)] {
-        let mut run = Run::new(1, &[1], 1_000);
-        run.dirs(4)[0].usable_bytes = Some(10_000);
-        run = run.to(&[4]);
-
-        let leader = run.view.brokers.get_mut(&BrokerId(1)).unwrap();
-        leader.status = BrokerStatus::Unreachable;
-        leader.is_refusing = is_refusing;
-        leader.log_dirs = None;
-        if is_forced {
-            run.schedule.force(&run.view, [BrokerId(4)].into());
-        }
-
-        assert_eq!(run.start().len(), copies, "{is_refusing} {is_forced}");
-    }
-}
-
-#[test]
-fn only_an_in_sync_follower_tells_the_size_that_a_faulty_leader_hides() {
-    for (isr, copies) in [(list(&[1, 2]), 1), (list(&[1]), 0)] {
-        let mut run = Run::new(1, &[1, 2], 1_000);
-        run.append(2, 0, 1_000);
-        run.dirs(4)[0].usable_bytes = Some(10_000);
-        run = run.to(&[1, 2, 4]);
-
-        run.partition(0).reported_isr = isr;
-        run.refuse_connections(1);
-
-        assert_eq!(run.start().len(), copies);
-        let awaits_size = matches!(
-            run.state(0),
-            ReassignmentState::Stuck(WaitCause::UnknownSize(_))
-        );
-        assert_eq!(awaits_size, copies == 0);
     }
 }
 

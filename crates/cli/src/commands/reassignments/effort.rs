@@ -2,21 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use klamm_plan::{Assignment, DirMove, ReassignmentEffort, View};
+use klamm_plan::{Assignment, DirMove, LogSize, ReassignmentEffort, View};
 
+use super::volume::log_size;
 use crate::ui::number::size;
 use crate::ui::table::plural;
 
 pub(super) fn describe(view: &View, assignments: &[Assignment], throttle: u64) -> String {
     let effort = ReassignmentEffort::new(view, assignments);
-    let bound = if effort.has_unknown_size {
-        "at least "
-    } else {
-        ""
+    let copied = match effort.size {
+        LogSize::Unknown => "an unknown amount".to_owned(),
+        reported => log_size(reported),
     };
     let mut text = format!(
-        "{bound}{} to copy, {}",
-        size(effort.bytes),
+        "{copied} to copy, {}",
         plural(effort.leader_changes, "leader change")
     );
 
@@ -24,7 +23,7 @@ pub(super) fn describe(view: &View, assignments: &[Assignment], throttle: u64) -
         let count = plural(effort.preferred_changes, "new preferred leader");
         text += &format!(", {count} for a later election");
     }
-    if effort.bytes > 0 && !effort.has_unknown_size {
+    if matches!(effort.size, LogSize::Known(1..)) {
         let time = rounded(effort.copy_time(throttle).as_secs());
         text += &format!("; about {time} at {}/s", size(throttle));
     }

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use klamm_plan::{Assignment, BrokerId, DiskSpace, View};
+use klamm_plan::{Assignment, BrokerId, DiskSpace, LogSize, View};
 
 use super::MAX_NAMED;
 use crate::ui::errors::Problem;
@@ -14,13 +14,10 @@ const MAX_ROWS: usize = 20;
 
 pub(super) struct Volume(BTreeMap<BrokerId, Incoming>);
 
-#[derive(Default)]
 struct Incoming {
     replicas: usize,
-    bytes: u64,
+    size: LogSize,
     largest_replica_bytes: u64,
-    /// Whether `bytes` omits a partition whose size no broker reported.
-    is_partial: bool,
     space: Option<DiskSpace>,
 }
 
@@ -28,32 +25,34 @@ impl Volume {
     pub(super) fn new(view: &View, assignments: &[Assignment]) -> Self {
         let (mut brokers, space) = (BTreeMap::new(), view.disk_space());
         for assignment in assignments {
-            let bytes = view.partition_bytes(&assignment.partition);
+            let size = view.partition_size(&assignment.partition);
             for &id in &assignment.adding {
                 let incoming = brokers.entry(id).or_insert_with(|| Incoming {
+                    replicas: 0,
+                    size: LogSize::Known(0),
+                    largest_replica_bytes: 0,
                     space: space.get(&id).cloned(),
-                    ..Default::default()
                 });
                 incoming.replicas += 1;
-                incoming.bytes = incoming.bytes.saturating_add(bytes.unwrap_or_default());
-                incoming.largest_replica_bytes = incoming
-                    .largest_replica_bytes
-                    .max(bytes.unwrap_or_default());
-                incoming.is_partial |= bytes.is_none();
+                incoming.size = incoming.size + size;
+                incoming.largest_replica_bytes =
+                    incoming.largest_replica_bytes.max(size.lower_bound());
             }
         }
         Self(brokers)
     }
 
-    /// Fails if the new replicas would fill a broker's disks, which would take it offline.
+    /// Fails if the new replicas would fill a broker's disks, which would take it offline. A copy
+    /// of unknown size passes here, because the execution does not start it.
     pub(super) fn require_space(&self, what: &str) -> Result<(), Problem> {
-        for (id, bytes, space) in self.disks() {
-            if bytes.saturating_add(space.pending_bytes) > space.most_free_bytes {
-                let (needed, free) = (size(bytes), size(space.most_free_bytes));
+        for (id, incoming, space) in self.disks() {
+            if (incoming + space.pending).lower_bound() > space.most_free_bytes {
+                let needed = log_size(incoming);
+                let free = size(space.most_free_bytes);
                 let mut cause =
                     format!("broker {id} would receive {needed}, but has only {free} free");
-                if space.pending_bytes > 0 {
-                    let pending = size(space.pending_bytes);
+                if space.pending.lower_bound() > 0 {
+                    let pending = log_size(space.pending);
                     cause +=
                         &format!(", and running reassignments have yet to copy {pending} to it");
                 }
@@ -68,11 +67,11 @@ impl Volume {
     /// Warns of the brokers that may run out of space nevertheless, because logs grow.
     pub(super) fn warnings(&self) -> Vec<String> {
         let (mut full, mut tight) = (Vec::new(), Vec::new());
-        for (id, bytes, space) in self.disks() {
+        for (id, incoming, space) in self.disks() {
             let largest = self.0[&id].largest_replica_bytes;
-            if let Some(percent) = space.nearly_full_percent(bytes, largest) {
+            if let Some(percent) = space.nearly_full_percent(incoming.lower_bound(), largest) {
                 full.push(format!("broker {id} ({}%)", percent.min(100)));
-            } else if bytes.saturating_add(space.pending_bytes) > space.free_bytes / 2 {
+            } else if (incoming + space.pending).lower_bound() > space.free_bytes / 2 {
                 tight.push(format!("broker {id}"));
             }
         }
@@ -93,19 +92,14 @@ impl Volume {
 
     /// Returns the most bytes that one broker receives.
     pub(super) fn largest_bytes(&self) -> u64 {
-        self.0.values().map(|it| it.bytes).max().unwrap_or_default()
+        let bytes = self.0.values().map(|incoming| incoming.size.lower_bound());
+        bytes.max().unwrap_or_default()
     }
 
     /// Formats the bytes that some brokers receive together.
     pub(super) fn received(&self, is_counted: impl Fn(BrokerId) -> bool) -> String {
-        let mut bytes = 0_u64;
-        let mut is_partial = false;
-        for (_, incoming) in self.0.iter().filter(|(id, _)| is_counted(**id)) {
-            bytes = bytes.saturating_add(incoming.bytes);
-            is_partial |= incoming.is_partial;
-        }
-        let bound = if is_partial { "at least " } else { "" };
-        format!("{bound}{}", size(bytes))
+        let counted = self.0.iter().filter(|(id, _)| is_counted(**id));
+        log_size(counted.map(|(_, incoming)| incoming.size).sum())
     }
 
     /// Renders the brokers that receive the most.
@@ -113,15 +107,16 @@ impl Volume {
         let columns = ["BROKER", "NEW REPLICAS", "RECEIVES", "PENDING", "FREE"];
         let mut table = Table::new(&columns.map(|name| (name, Align::Right)));
         let mut rows = Vec::from_iter(&self.0);
-        rows.sort_by_key(|(_, it)| Reverse(it.bytes));
+        rows.sort_by_key(|(_, incoming)| Reverse(incoming.size.lower_bound()));
         for (id, incoming) in rows.iter().take(MAX_ROWS) {
-            let cell = |bytes: Option<u64>| bytes.map_or("-".to_owned(), size).into();
+            let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned()).into();
+            let space = incoming.space.as_ref();
             table.row(vec![
                 id.0.into(),
                 incoming.replicas.into(),
-                self.received(|receiver| receiver == **id).into(),
-                cell(incoming.space.as_ref().map(|it| it.pending_bytes)),
-                cell(incoming.space.as_ref().map(|it| it.free_bytes)),
+                log_size(incoming.size).into(),
+                cell(space.map(|space| log_size(space.pending))),
+                cell(space.map(|space| size(space.free_bytes))),
             ]);
         }
         match rows.len().saturating_sub(MAX_ROWS) {
@@ -132,8 +127,18 @@ impl Volume {
     }
 
     /// Iterates over the brokers that report their disk space, with the bytes that they receive.
-    fn disks(&self) -> impl Iterator<Item = (BrokerId, u64, &DiskSpace)> {
-        (self.0.iter()).filter_map(|(&id, it)| Some((id, it.bytes, it.space.as_ref()?)))
+    fn disks(&self) -> impl Iterator<Item = (BrokerId, LogSize, &DiskSpace)> {
+        let brokers = self.0.iter();
+        brokers.filter_map(|(&id, incoming)| Some((id, incoming.size, incoming.space.as_ref()?)))
+    }
+}
+
+/// Formats a size that may be unknown.
+pub(super) fn log_size(reported: LogSize) -> String {
+    match reported {
+        LogSize::Known(bytes) => size(bytes),
+        LogSize::AtLeast(bytes) => format!("at least {}", size(bytes)),
+        LogSize::Unknown => "unknown".to_owned(),
     }
 }
 

@@ -144,9 +144,9 @@ impl<'a> Disks<'a> {
         }
 
         for partition in view.reassignments.keys() {
-            for (id, bytes) in view.pending_bytes(partition) {
+            for (id, pending) in view.pending_copies(partition, view.partition_size(partition)) {
                 if let Some(disks) = brokers.get_mut(&id) {
-                    disks.reserve_running_copy(partition, bytes);
+                    disks.reserve_running_copy(partition, pending.lower_bound());
                 }
             }
         }

@@ -8,7 +8,7 @@ use klamm_protocol::BrokerId;
 
 pub(crate) use self::volumes::{Volume, log_bytes, volumes_by_figures};
 use crate::health::risks::NEARLY_FULL_PERCENT;
-use crate::{BrokerState, Partition, PartitionId, View};
+use crate::{BrokerState, LogSize, View};
 
 /// The space in those log directories of a broker that accept replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,8 +19,8 @@ pub struct DiskSpace {
     /// The free space if all directories that may be on separate volumes are. More than this cannot
     /// fit, but less may not fit either.
     pub most_free_bytes: u64,
-    /// The bytes that running reassignments have yet to copy to the broker.
-    pub pending_bytes: u64,
+    /// What running reassignments have yet to copy to the broker.
+    pub pending: LogSize,
     /// The size of all logs of the broker.
     stored_bytes: u64,
     volumes: Vec<Volume>,
@@ -30,7 +30,7 @@ impl DiskSpace {
     /// Returns the percentage that a volume must reach if the broker receives `incoming_bytes`, of
     /// which one replica has `largest_bytes`, if that is at least 90.
     pub fn nearly_full_percent(&self, incoming_bytes: u64, largest_bytes: u64) -> Option<u128> {
-        let mut all_used = u128::from(self.pending_bytes) + u128::from(incoming_bytes);
+        let mut all_used = u128::from(self.pending.lower_bound()) + u128::from(incoming_bytes);
         let mut all_total = 0;
         let mut with_largest = u128::MAX;
         for volume in &self.volumes {
@@ -71,7 +71,7 @@ impl DiskSpace {
         Some(Self {
             free_bytes: free.reduce(u64::saturating_add)?,
             most_free_bytes: most_free.fold(0, u64::saturating_add),
-            pending_bytes: 0,
+            pending: LogSize::Known(0),
             stored_bytes: stored.fold(0, u64::saturating_add),
             volumes,
         })
@@ -87,51 +87,13 @@ impl View {
             .filter_map(|(id, volumes)| Some((id, DiskSpace::of(&self.brokers[&id], volumes)?)))
             .collect();
 
-        let running = self.reassignments.keys();
-        for (id, pending) in running.flat_map(|partition| self.pending_bytes(partition)) {
-            if let Some(space) = space.get_mut(&id) {
-                space.pending_bytes = space.pending_bytes.saturating_add(pending);
+        for id in self.reassignments.keys() {
+            for (broker, pending) in self.pending_copies(id, self.partition_size(id)) {
+                if let Some(space) = space.get_mut(&broker) {
+                    space.pending = space.pending + pending;
+                }
             }
         }
         space
     }
-
-    /// Iterates over the bytes that each new replica of a running reassignment has yet to copy.
-    pub fn pending_bytes(&self, id: &PartitionId) -> impl Iterator<Item = (BrokerId, u64)> {
-        let size = self.partition_bytes(id).unwrap_or_default();
-        let running = self.reassignments.get(id).into_iter();
-        running
-            .flat_map(|running| &running.adding)
-            .map(move |broker| {
-                let state = self.brokers.get(broker);
-                let copied = state.and_then(|state| replica_bytes(state, id));
-                (*broker, size.saturating_sub(copied.unwrap_or_default()))
-            })
-    }
-
-    /// Returns the size of the leader's log, or else of the largest replica that was reported.
-    pub fn partition_bytes(&self, id: &PartitionId) -> Option<u64> {
-        let bytes = |broker| replica_bytes(broker, id);
-        let leader = self
-            .cluster
-            .partition(&id.0, id.1)
-            .and_then(|partition| partition.leader);
-        leader
-            .and_then(|leader| bytes(self.brokers.get(&leader)?))
-            .or_else(|| self.brokers.values().filter_map(bytes).max())
-    }
-
-    /// Whether an in-sync replica reports the partition's size. Any other can be far smaller.
-    pub(crate) fn is_size_known(&self, id: &PartitionId, partition: &Partition) -> bool {
-        let mut in_sync = partition.reported_isr.iter();
-        in_sync.any(|broker| {
-            let state = self.brokers.get(broker);
-            state.is_some_and(|state| replica_bytes(state, id).is_some())
-        })
-    }
-}
-
-pub(super) fn replica_bytes(broker: &BrokerState, id: &PartitionId) -> Option<u64> {
-    let mut dirs = broker.log_dirs.iter().flatten();
-    dirs.find_map(|dir| dir.replicas.get(id).copied())
 }

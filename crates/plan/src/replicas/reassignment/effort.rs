@@ -5,16 +5,14 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-use crate::{Assignment, View};
+use crate::{Assignment, LogSize, View};
 
 /// The copies and the leader changes of some assignments.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReassignmentEffort {
-    /// The bytes that all new replicas copy.
-    pub bytes: u64,
-    /// Whether the bytes omit a partition whose size no broker has reported.
-    pub has_unknown_size: bool,
+    /// What all new replicas copy together.
+    pub size: LogSize,
     /// The partitions for which the run elects another leader.
     pub leader_changes: usize,
     /// The partitions that keep their leader, and get a preferred leader that needs no trial. Only
@@ -27,7 +25,12 @@ pub struct ReassignmentEffort {
 impl ReassignmentEffort {
     /// Adds up assignments that have yet to start.
     pub fn new(view: &View, assignments: &[Assignment]) -> Self {
-        let mut effort = Self::default();
+        let mut effort = Self {
+            size: LogSize::Known(0),
+            leader_changes: 0,
+            preferred_changes: 0,
+            busiest_bytes: 0,
+        };
         let mut sent: BTreeMap<Option<BrokerId>, u64> = BTreeMap::new();
         let mut received: BTreeMap<BrokerId, u64> = BTreeMap::new();
 
@@ -53,12 +56,12 @@ impl ReassignmentEffort {
                 effort.preferred_changes += 1;
             }
 
-            let size = view.partition_bytes(&assignment.partition);
+            let size = view.partition_size(&assignment.partition);
             for &id in &assignment.adding {
-                effort.has_unknown_size |= size.is_none();
+                effort.size = effort.size + size;
                 let sender = sent.entry(now.leader).or_default();
-                for sum in [&mut effort.bytes, sender, received.entry(id).or_default()] {
-                    *sum = sum.saturating_add(size.unwrap_or_default());
+                for sum in [sender, received.entry(id).or_default()] {
+                    *sum = sum.saturating_add(size.lower_bound());
                 }
             }
         }

@@ -68,8 +68,8 @@ pub enum WaitCause {
     /// This successor cannot be tested until the present leader works. A run that forces the broker
     /// does not wait.
     UntestedSuccessor(BrokerId),
-    /// The copy cannot be checked against the free space of this broker until the present leader
-    /// works. A run that forces the broker does not wait.
+    /// The copy cannot be checked against the free space of this broker until its size is known,
+    /// and that of the running copies. A run that forces the broker does not wait.
     UnknownSize(BrokerId),
     /// A cause on which no decision depends.
     Other(String),
@@ -90,10 +90,7 @@ impl fmt::Display for WaitCause {
             Self::UntestedSuccessor(id) => {
                 write!(f, "the leader is faulty, and broker {id} is untested")
             }
-            Self::UnknownSize(id) => write!(
-                f,
-                "the leader is faulty, and the copy of unknown size could fill broker {id}"
-            ),
+            Self::UnknownSize(id) => write!(f, "a copy of unknown size could fill broker {id}"),
             Self::Other(text) => f.write_str(text),
         }
     }

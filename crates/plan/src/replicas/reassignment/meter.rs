@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::relocation::{Relocation, Stage};
 use super::window::Demand;
-use crate::{PartitionId, View};
+use crate::{LogSize, PartitionId, View};
 
 /// The shortest time over which a write rate is measured.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +17,10 @@ pub(super) struct Meter {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Log {
+    /// The size in the latest sample, if it was known.
     bytes: Option<u64>,
+    /// The size in the latest sample in which it was known.
+    last_known_bytes: Option<u64>,
     sampled_at: Option<Duration>,
     /// A moving average in bytes per second. It never returns to zero.
     write_rate: Option<u64>,
@@ -48,7 +51,8 @@ impl Meter {
 
             let before = log.bytes;
             log.sampled_at = Some(now);
-            log.bytes = view.partition_bytes(id);
+            log.bytes = view.partition_size(id).known();
+            log.last_known_bytes = log.bytes.or(log.last_known_bytes);
 
             // Retention and compaction hide the writes of an interval.
             let growth = log
@@ -89,21 +93,36 @@ impl Meter {
         self.write_rate(id).is_some_and(|rate| rate > 0)
     }
 
+    /// Returns the size of a partition. If `view` does not show it, an earlier sample may give a
+    /// lower bound.
+    pub(super) fn size(&self, view: &View, id: &PartitionId) -> LogSize {
+        let size = view.partition_size(id);
+        match self.last_known_bytes(id) {
+            Some(bytes) if !size.is_known() => LogSize::at_least(bytes.max(size.lower_bound())),
+            _ => size,
+        }
+    }
+
+    /// Returns the size of a partition in the latest sample in which it was known.
+    pub(super) fn last_known_bytes(&self, id: &PartitionId) -> Option<u64> {
+        self.logs.get(id)?.last_known_bytes
+    }
+
     /// Returns the demands of a running copy, or of one that would start now.
     pub(super) fn demand(&self, view: &View, relocation: &Relocation) -> Demand {
         let id = &relocation.id;
         let now = relocation.partition(view);
         let mut followers = now.map_or(0, |partition| partition.replicas.len().saturating_sub(1));
-        let mut remaining: Vec<_> = view.pending_bytes(id).collect();
+        let size = self.size(view, id);
+        let mut remaining: Vec<_> = view.pending_copies(id, size).collect();
 
         // A copy that Kafka does not list yet has the whole log ahead of it.
         if matches!(relocation.stage, Stage::Waiting | Stage::Copying) && remaining.is_empty() {
-            let bytes = view.partition_bytes(id).unwrap_or_default();
             remaining.extend(
                 relocation
                     .adding(view)
                     .into_iter()
-                    .map(|broker| (broker, bytes)),
+                    .map(|broker| (broker, size)),
             );
             followers += remaining.len();
         }

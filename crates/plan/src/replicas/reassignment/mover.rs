@@ -26,7 +26,7 @@ use self::target::{Stage, Target};
 use super::dir_move::{DirMove, current_dir};
 use super::room::Room;
 use super::{STALL, TemporaryConfig};
-use crate::{BrokerStatus, PartitionId, ReassignmentState, View};
+use crate::{BrokerStatus, LogSize, PartitionId, ReassignmentState, View};
 
 /// The time that several moves may take together.
 const WINDOW: Duration = Duration::from_secs(10);
@@ -464,8 +464,9 @@ impl Mover {
                 "log directory {path} of broker {broker} is cordoned or gone"
             ));
         };
-        if !disk.fits(dir_move.bytes) {
-            return Some(lacks_space(*broker, path));
+        let fit = disk.fit(LogSize::Known(dir_move.bytes));
+        if let Err(cause) = fit.require(*broker, || lacks_space(*broker, path)) {
+            return Some(cause.to_string());
         }
 
         let mut room = room.clone();

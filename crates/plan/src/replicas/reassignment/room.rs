@@ -2,16 +2,27 @@
 //!
 //! Only the reported free space counts. A removed log keeps its space for a while, although the
 //! broker no longer lists it.
+//!
+//! A copy of unknown size fits nowhere, and nothing else fits beside it. There are two exceptions:
+//! a broker that does not report its free space, and one that the operator has forced.
 
 use klamm_protocol::BrokerId;
 
 use super::dir_move::DirMove;
 use crate::replicas::placement::volumes_by_figures;
-use crate::{LogDir, View};
+use crate::{LogDir, LogSize, View, WaitCause};
 
 /// The part of a volume that copies leave free, because the logs keep growing meanwhile.
 const HEADROOM_PERCENT: u64 = 5;
 const MAX_HEADROOM_BYTES: u64 = 10 << 30;
+
+/// Whether a further copy leaves the headroom of a volume, from the best result to the worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fit {
+    Yes,
+    Unknown,
+    No,
+}
 
 /// The log directories of one broker, with the bytes that they have yet to receive.
 #[derive(Clone)]
@@ -26,8 +37,10 @@ pub(super) struct Disk<'v> {
     neighbours: Vec<&'v str>,
     /// The bytes that this directory has yet to receive.
     own_incoming: u64,
-    /// The bytes that its volume has yet to receive.
-    incoming: u64,
+    /// What its volume has yet to receive.
+    incoming: LogSize,
+    /// Whether a lower bound of each size suffices.
+    accepts_unknown_sizes: bool,
     /// The copies that are about to be created in it.
     arrivals: usize,
 }
@@ -54,11 +67,19 @@ impl<'v> Room<'v> {
             dir,
             neighbours: neighbours(index),
             own_incoming: 0,
-            incoming: 0,
+            incoming: LogSize::Known(0),
+            accepts_unknown_sizes: false,
             arrivals: 0,
         });
         Self {
             disks: disks.collect(),
+        }
+    }
+
+    /// Lets a copy of unknown size fit, unless even its lower bound does not.
+    pub(super) fn accept_unknown_sizes(&mut self) {
+        for disk in &mut self.disks {
+            disk.accepts_unknown_sizes = true;
         }
     }
 
@@ -74,36 +95,41 @@ impl<'v> Room<'v> {
     }
 
     /// Adds incoming bytes to a directory, or to each one if the directory is unknown.
-    pub(super) fn charge(&mut self, path: Option<&str>, bytes: u64) {
+    pub(super) fn charge(&mut self, path: Option<&str>, size: LogSize) {
         for disk in &mut self.disks {
             if path.is_none_or(|path| disk.shares_volume_with(path)) {
-                disk.incoming = disk.incoming.saturating_add(bytes);
+                disk.incoming = disk.incoming + size;
             }
             if path == Some(&disk.dir.path) {
-                disk.own_incoming = disk.own_incoming.saturating_add(bytes);
+                disk.own_incoming = disk.own_incoming.saturating_add(size.lower_bound());
                 disk.arrivals += 1;
             }
         }
     }
 
     pub(super) fn charge_move(&mut self, dir_move: &DirMove) {
-        self.charge(Some(&dir_move.destination), dir_move.remaining_bytes());
+        let remaining = LogSize::Known(dir_move.remaining_bytes());
+        self.charge(Some(&dir_move.destination), remaining);
     }
 
-    /// Returns the directory that is emptiest with a new replica, if any has room for it. Among
-    /// about equally full ones, it returns the one with the fewest replicas, as Kafka would.
-    pub(super) fn emptiest(&self, bytes: u64) -> Option<&'v LogDir> {
-        let rank = |disk: &&Disk<'v>| {
+    /// Returns the directory that is emptiest with a new replica, among those into which it fits
+    /// best. Among about equally full ones, it returns the one with the fewest replicas, as Kafka
+    /// would.
+    pub(super) fn emptiest(&self, size: LogSize) -> Option<&Disk<'v>> {
+        self.open().min_by_key(|disk| {
             let replicas = disk.dir.replicas.len() + disk.arrivals;
-            (disk.percent_with(bytes), replicas)
-        };
-        let candidates = self.open().filter(|disk| disk.fits(bytes));
-        candidates.min_by_key(rank).map(|disk| disk.dir)
+            (
+                disk.fit(size),
+                disk.percent_with(size.lower_bound()),
+                replicas,
+            )
+        })
     }
 
     /// Whether a new replica fits into whichever directory the broker chooses.
-    pub(super) fn fits_anywhere(&self, bytes: u64) -> bool {
-        self.open().all(|disk| disk.fits(bytes))
+    pub(super) fn fit_anywhere(&self, size: LogSize) -> Fit {
+        let fits = self.open().map(|disk| disk.fit(size));
+        fits.max().unwrap_or(Fit::Yes)
     }
 
     fn open(&self) -> impl Iterator<Item = &Disk<'v>> {
@@ -118,18 +144,26 @@ impl Disk<'_> {
 
     /// Whether a further copy leaves the headroom. It need not if all copies take less than 1% of
     /// the free space, as on a large volume that others have nearly filled.
-    pub(super) fn fits(&self, bytes: u64) -> bool {
-        self.fits_after_freeing(bytes, 0)
+    pub(super) fn fit(&self, size: LogSize) -> Fit {
+        self.fit_after_freeing(size, 0)
     }
 
-    /// Like [`Self::fits`], once the volume has `freed` more bytes.
-    pub(super) fn fits_after_freeing(&self, bytes: u64, freed: u64) -> bool {
+    /// Like [`Self::fit`], once the volume has `freed` more bytes.
+    pub(super) fn fit_after_freeing(&self, size: LogSize, freed: u64) -> Fit {
         let Some(free) = self.dir.usable_bytes else {
-            return true;
+            return Fit::Yes;
         };
         let free = free.saturating_add(freed);
         let allowed = free.saturating_sub(self.headroom()).max(free / 100);
-        bytes < allowed.saturating_sub(self.incoming)
+
+        let needed = self.incoming + size;
+        if needed.lower_bound() >= allowed {
+            Fit::No
+        } else if needed.is_known() || self.accepts_unknown_sizes {
+            Fit::Yes
+        } else {
+            Fit::Unknown
+        }
     }
 
     /// Returns the bytes that must stay free even though logs grow: half of the headroom, or half
@@ -139,10 +173,11 @@ impl Disk<'_> {
         self.headroom().min(free) / 2
     }
 
-    /// Returns by how much the free space will exceed `reserve` after the copies, if it is known.
+    /// Returns by how much the free space will exceed `reserve` at most after the copies, if it is
+    /// reported.
     pub(super) fn spare_above(&self, reserve: u64) -> Option<i128> {
         let free = i128::from(self.dir.usable_bytes?);
-        Some(free - i128::from(self.incoming) - i128::from(reserve))
+        Some(free - i128::from(self.incoming.lower_bound()) - i128::from(reserve))
     }
 
     fn headroom(&self) -> u64 {
@@ -155,5 +190,20 @@ impl Disk<'_> {
         let used = total.saturating_sub(self.dir.usable_bytes?);
         let future_use = u128::from(used) + u128::from(self.own_incoming) + u128::from(bytes);
         (future_use * 100).checked_div(total.into())
+    }
+}
+
+impl Fit {
+    /// Fails unless the copy is known to fit on `broker`. `explain` says which directory is too full.
+    pub(super) fn require(
+        self,
+        broker: BrokerId,
+        explain: impl FnOnce() -> String,
+    ) -> Result<(), WaitCause> {
+        match self {
+            Self::Yes => Ok(()),
+            Self::Unknown => Err(WaitCause::UnknownSize(broker)),
+            Self::No => Err(WaitCause::Other(explain())),
+        }
     }
 }

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
+use crate::LogSize;
+
 /// The time over which Kafka averages a replication quota by default.
 const BURST: Duration = Duration::from_secs(10);
 /// The first copies start before the write rates are known, so they must be brief.
@@ -26,8 +28,8 @@ const MAX_WRITTEN_COPIES: usize = 25;
 /// The demands of one partition's copy.
 pub(super) struct Demand {
     pub(super) leader: Option<BrokerId>,
-    /// The bytes that each new replica has yet to copy.
-    pub(super) remaining: Vec<(BrokerId, u64)>,
+    /// What each new replica has yet to copy.
+    pub(super) remaining: Vec<(BrokerId, LogSize)>,
     /// The number of followers, old and new.
     pub(super) followers: u64,
     pub(super) is_written: bool,
@@ -140,12 +142,15 @@ impl Windows {
     }
 
     /// Whether a running copy lacks no more than Kafka's quota would allow in one burst. Copies
-    /// that another tool has started can be too many for that.
+    /// that another tool has started can be too many for that, and one of unknown size too large.
     pub(super) fn fits_into_burst(&self, demand: &Demand) -> bool {
         let mut windows = demand
             .loads()
             .filter_map(|(endpoint, _)| self.windows.get(&endpoint));
-        demand.remaining_bytes() <= bytes_in(BURST, self.sender_rate(demand))
+        let burst = bytes_in(BURST, self.sender_rate(demand));
+        let remaining = demand.remaining_size().known();
+
+        remaining.is_some_and(|bytes| bytes <= burst)
             && windows.all(|window| window.load.written_copies <= MAX_WRITTEN_COPIES)
     }
 
@@ -225,9 +230,13 @@ fn bytes_in(time: Duration, rate: u64) -> u64 {
 }
 
 impl Demand {
+    pub(super) fn remaining_size(&self) -> LogSize {
+        self.remaining.iter().map(|&(_, size)| size).sum()
+    }
+
+    /// Returns a lower bound of the remaining size, which suffices for pacing and for reports.
     pub(super) fn remaining_bytes(&self) -> u64 {
-        let bytes = self.remaining.iter().map(|&(_, bytes)| bytes);
-        bytes.fold(0, u64::saturating_add)
+        self.remaining_size().lower_bound()
     }
 
     fn loads(&self) -> impl Iterator<Item = (Endpoint, Load)> {
@@ -240,7 +249,8 @@ impl Demand {
         let sent = load(self.remaining_bytes(), self.followers);
         let sender = self.leader.map(|id| (Endpoint::Sender(id), sent));
         let receivers = self.remaining.iter();
-        let receivers = receivers.map(move |&(id, bytes)| (Endpoint::Receiver(id), load(bytes, 1)));
+        let receivers =
+            receivers.map(move |&(id, size)| (Endpoint::Receiver(id), load(size.lower_bound(), 1)));
         receivers.chain(sender)
     }
 }

@@ -119,7 +119,7 @@ pub(super) fn execute(view: &View, filling: &Filling) -> (View, u64) {
         }
         *partition = Partition::new(id.1, assignment.replicas.clone());
 
-        let bytes = view.partition_bytes(id).unwrap();
+        let bytes = view.partition_size(id).known().unwrap();
         for (broker, path) in named {
             let mut own = dirs_mut(&mut after, broker.0).iter_mut();
             let dir = own.find(|dir| dir.path == path).unwrap();

@@ -7,7 +7,7 @@ use klamm_client::leadership::Reassigner;
 use klamm_plan::{Assignment, BrokerId, TemporaryConfig, View};
 
 use crate::commands::reassignments::report::list;
-use crate::commands::reassignments::volume::Volume;
+use crate::commands::reassignments::volume::{Volume, log_size};
 use crate::commands::reassignments::{MAX_NAMED, dir_moves, effort};
 use crate::ui::command;
 use crate::ui::number::size;
@@ -210,11 +210,10 @@ fn table(view: &View, assignments: &[Assignment], look: Look) -> String {
         let (name, index) = &assignment.partition;
         let now = view.cluster.partition(name, *index);
         let now = list(now.map(|it| it.replicas.as_slice()));
-        let bytes = view.partition_bytes(&assignment.partition);
         table.row(vec![
             format!("{name}-{index}").into(),
             format!("{now} -> {}", list(Some(&assignment.replicas))).into(),
-            bytes.map_or("-".to_owned(), size).into(),
+            log_size(view.partition_size(&assignment.partition)).into(),
         ]);
     }
     first_rows(table.render(look), look)

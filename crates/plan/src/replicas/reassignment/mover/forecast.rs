@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::DirMove;
 use crate::replicas::reassignment::room::{Disk, Room};
+use crate::{DirMove, LogSize};
 
 /// The time over which a write rate must have been measured.
 const MIN_SAMPLE: Duration = Duration::from_secs(3);
@@ -114,7 +114,7 @@ impl Forecast {
 
         for (dir_move, write_rate) in &self.own {
             for path in ends(dir_move) {
-                room.charge(Some(path), (write_rate * seconds) as u64);
+                room.charge(Some(path), LogSize::Known((write_rate * seconds) as u64));
             }
         }
     }

@@ -96,8 +96,7 @@ impl ReassignmentSchedule {
             let is_direct = direct.contains(&relocation.target[0]);
             relocation.obstacle =
                 start_obstacle(view, relocation, now, is_direct, &unwritable_topics)
-                    .map(WaitCause::Other)
-                    .or_else(|| size_obstacle(view, relocation, now, &self.forced));
+                    .map(WaitCause::Other);
             if relocation.obstacle.is_some() {
                 continue;
             }
@@ -109,8 +108,11 @@ impl ReassignmentSchedule {
             let dirs = match chosen {
                 Ok(dirs) => dirs,
                 Err((broker, cause)) => {
-                    relocation.obstacle = Some(cause.into());
-                    short_of_space.push((relocation.id.clone(), broker));
+                    // A size may become known at any time, so the run does not give up on it.
+                    if !matches!(cause, WaitCause::UnknownSize(_)) {
+                        short_of_space.push((relocation.id.clone(), broker));
+                    }
+                    relocation.obstacle = Some(cause);
                     continue;
                 }
             };
@@ -218,10 +220,7 @@ impl ReassignmentSchedule {
 
             let demand = self.meter.demand(view, relocation);
             let is_written = demand.write_rate > 0;
-            if is_written
-                && view.partition_bytes(id).is_some()
-                && self.windows.fits_into_burst(&demand)
-            {
+            if is_written && self.windows.fits_into_burst(&demand) {
                 candidates.push((demand.remaining_bytes(), demand.leader, id));
             }
         }
@@ -419,26 +418,6 @@ fn start_obstacle(
         return Some(PlacementObstacle::UnderMinIsr.to_string());
     }
     None
-}
-
-/// Explains why a copy cannot be checked against the free space of a new replica's broker. A size
-/// that a permission or klamm's own network hides stays unknown, so a copy does not wait for that.
-fn size_obstacle(
-    view: &View,
-    relocation: &Relocation,
-    now: &Partition,
-    forced: &BTreeSet<BrokerId>,
-) -> Option<WaitCause> {
-    if !view.needs_new_leader(now) || view.is_size_known(&relocation.id, now) {
-        return None;
-    }
-
-    let is_measured = |id: &BrokerId| {
-        let mut dirs = view.reported_dirs(*id).iter();
-        !forced.contains(id) && dirs.any(|dir| dir.usable_bytes.is_some())
-    };
-    let broker = relocation.adding(view).into_iter().find(is_measured)?;
-    Some(WaitCause::UnknownSize(broker))
 }
 
 /// Returns the list that starts a copy, for a preferred leader that may be untested.

@@ -12,9 +12,9 @@ use super::{Lists, ReassignmentSchedule, SuspendedRetention};
 use crate::TemporaryConfig::DirRate;
 use crate::replicas::reassignment::mover::{Mover, lacks_space};
 use crate::replicas::reassignment::relocation::{Stage, is_same_set, without};
-use crate::replicas::reassignment::room::Room;
+use crate::replicas::reassignment::room::{Fit, Room};
 use crate::{
-    ConfigValues, DirMove, PartitionId, ReassignmentJournal, ReplicaDirs, ReplicaId, View,
+    ConfigValues, DirMove, LogSize, PartitionId, ReassignmentJournal, ReplicaDirs, ReplicaId, View,
 };
 
 /// Why a replica cannot get the log directory that a run names.
@@ -280,19 +280,22 @@ impl ReassignmentSchedule {
         }
     }
 
-    /// Finds the directories that cannot hold their `named` replicas at the end of the run.
+    /// Finds the directories that cannot hold their `named` replicas at the end of the run. A
+    /// copy of unknown size is checked in the round that would start it.
     fn overfilled_dirs(&self, view: &View, named: &ReplicaDirs) -> DirObstacles {
-        let mut arrivals: BTreeMap<_, (u64, BTreeSet<_>)> = BTreeMap::new();
+        let mut arrivals: BTreeMap<_, (LogSize, BTreeSet<_>)> = BTreeMap::new();
         let mut departures = Vec::new();
         for (replica @ (id, broker), path) in named {
             let dir_move = DirMove::new(*broker, view.reported_dirs(*broker), id, path);
-            let bytes = match &dir_move.source {
+            let size = match &dir_move.source {
                 Some(source) if source == path => continue,
-                Some(_) => dir_move.remaining_bytes(),
-                None => view.partition_bytes(id).unwrap_or_default(),
+                Some(_) => LogSize::Known(dir_move.remaining_bytes()),
+                None => view.partition_size(id),
             };
-            let (sum, partitions) = arrivals.entry((*broker, path)).or_default();
-            *sum = sum.saturating_add(bytes);
+            let (sum, partitions) = arrivals
+                .entry((*broker, path))
+                .or_insert((LogSize::Known(0), BTreeSet::new()));
+            *sum = *sum + size;
             partitions.insert(id.clone());
             departures.push(replica.clone());
         }
@@ -310,7 +313,7 @@ impl ReassignmentSchedule {
         }
 
         let mut obstacles = DirObstacles::new();
-        for ((broker, path), (bytes, partitions)) in arrivals {
+        for ((broker, path), (size, partitions)) in arrivals {
             let room = Room::new(view, broker);
             let Some(disk) = room.disk(path) else {
                 continue;
@@ -320,7 +323,7 @@ impl ReassignmentSchedule {
                 .filter(|((id, source), _)| *id == broker && disk.shares_volume_with(source))
                 .map(|(_, &bytes)| bytes)
                 .fold(0, u64::saturating_add);
-            if !disk.fits_after_freeing(bytes, freed_bytes) {
+            if disk.fit_after_freeing(size, freed_bytes) == Fit::No {
                 obstacles.insert(DirObstacle::Full(broker, path.clone()), partitions);
             }
         }

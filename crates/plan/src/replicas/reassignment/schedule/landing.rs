@@ -13,12 +13,12 @@ use crate::replicas::reassignment::mover::{Mover, lacks_space};
 use crate::replicas::reassignment::relocation::Stage;
 use crate::replicas::reassignment::room::Room;
 use crate::replicas::reassignment::window::Demand;
-use crate::{PartitionId, ReplicaDirs, View};
+use crate::{LogSize, PartitionId, ReplicaDirs, View, WaitCause};
 
 pub(super) type Rooms<'v> = BTreeMap<BrokerId, Room<'v>>;
 
-/// The directory to announce for each new replica of a partition, if any, with its bytes.
-pub(super) type Choices = Vec<(BrokerId, Option<String>, u64)>;
+/// The directory to announce for each new replica of a partition, if any, with its size.
+pub(super) type Choices = Vec<(BrokerId, Option<String>, LogSize)>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Landings {
@@ -38,17 +38,17 @@ impl Landings {
         movers: &BTreeMap<BrokerId, Mover>,
         id: &PartitionId,
         demand: &Demand,
-    ) -> Result<Choices, (BrokerId, String)> {
+    ) -> Result<Choices, (BrokerId, WaitCause)> {
         let mut choices = Choices::new();
-        for &(broker, bytes) in &demand.remaining {
+        for &(broker, size) in &demand.remaining {
             let Some(room) = rooms.get(&broker) else {
                 continue;
             };
             let named = movers.get(&broker).and_then(|mover| mover.path_of(id));
             let path = self
-                .choose_on(broker, room, named, bytes)
+                .choose_on(broker, room, named, size)
                 .map_err(|cause| (broker, cause))?;
-            choices.push((broker, path, bytes));
+            choices.push((broker, path, size));
         }
         Ok(choices)
     }
@@ -58,26 +58,29 @@ impl Landings {
         broker: BrokerId,
         room: &Room<'_>,
         named: Option<&str>,
-        bytes: u64,
-    ) -> Result<Option<String>, String> {
+        size: LogSize,
+    ) -> Result<Option<String>, WaitCause> {
         let no_room = || format!("no log directory of broker {broker} has enough free space");
 
         if self.unsupported.contains(&broker) {
-            return room.fits_anywhere(bytes).then_some(None).ok_or(format!(
-                "the fullest log directory of broker {broker} has too little free space, and the \
-                 broker may choose it"
-            ));
+            room.fit_anywhere(size).require(broker, || {
+                format!(
+                    "the fullest log directory of broker {broker} has too little free space, and \
+                     the broker may choose it"
+                )
+            })?;
+            return Ok(None);
         }
 
         if let Some(path) = named {
-            let disk = room.disk(path).filter(|disk| !disk.dir.is_cordoned);
-            return match disk {
-                Some(disk) if disk.fits(bytes) => Ok(Some(path.to_owned())),
-                Some(_) => Err(lacks_space(broker, path)),
-                None => Err(format!(
+            let Some(disk) = room.disk(path).filter(|disk| !disk.dir.is_cordoned) else {
+                return Err(WaitCause::Other(format!(
                     "log directory {path} of broker {broker} is cordoned or offline"
-                )),
+                )));
             };
+            disk.fit(size)
+                .require(broker, || lacks_space(broker, path))?;
+            return Ok(Some(path.to_owned()));
         }
 
         let is_measured = room
@@ -85,19 +88,21 @@ impl Landings {
             .iter()
             .all(|disk| disk.dir.usable_bytes.is_some());
         if room.disks.len() <= 1 || !is_measured {
-            return room
-                .fits_anywhere(bytes)
-                .then_some(None)
-                .ok_or_else(no_room);
+            room.fit_anywhere(size).require(broker, no_room)?;
+            return Ok(None);
         }
-        let dir = room.emptiest(bytes).ok_or_else(no_room)?;
-        Ok(Some(dir.path.clone()))
+
+        let disk = room
+            .emptiest(size)
+            .ok_or_else(|| WaitCause::Other(no_room()))?;
+        disk.fit(size).require(broker, no_room)?;
+        Ok(Some(disk.dir.path.clone()))
     }
 
     pub(super) fn record(&mut self, rooms: &mut Rooms<'_>, id: &PartitionId, choices: Choices) {
-        for (broker, path, bytes) in choices {
+        for (broker, path, size) in choices {
             if let Some(room) = rooms.get_mut(&broker) {
-                room.charge(path.as_deref(), bytes);
+                room.charge(path.as_deref(), size);
             }
             if let Some(path) = path {
                 self.announced.insert((id.clone(), broker), path);
@@ -124,14 +129,19 @@ impl ReassignmentSchedule {
     pub(super) fn rooms<'v>(&self, view: &'v View) -> Rooms<'v> {
         let brokers = view.brokers.keys();
         let mut rooms: Rooms<'v> = brokers.map(|&id| (id, Room::new(view, id))).collect();
+        for broker in &self.forced {
+            if let Some(room) = rooms.get_mut(broker) {
+                room.accept_unknown_sizes();
+            }
+        }
 
         for id in view.reassignments.keys() {
-            for (broker, bytes) in view.pending_bytes(id) {
+            for (broker, size) in view.pending_copies(id, self.reserved_size(view, id)) {
                 let replica = (id.clone(), broker);
                 let landed = view.replica_dir(&replica).map(|dir| &dir.path);
                 let path = landed.or(self.landings.announced.get(&replica));
                 if let Some(room) = rooms.get_mut(&broker) {
-                    room.charge(path.map(String::as_str), bytes);
+                    room.charge(path.map(String::as_str), size);
                 }
             }
         }
@@ -145,6 +155,25 @@ impl ReassignmentSchedule {
             }
         }
         rooms
+    }
+
+    /// Returns the space that a running copy takes on each of its new replicas' brokers. While that
+    /// is unknown, no further copy to them starts.
+    fn reserved_size(&self, view: &View, id: &PartitionId) -> LogSize {
+        let size = self.meter.size(view, id);
+
+        // A copy keeps the space with which this run has seen it.
+        let was_known = self.meter.last_known_bytes(id).is_some();
+
+        // A copy that waits for a broken leader must not hold up the others, which may be repairs.
+        let partition = view.cluster.partition(&id.0, id.1);
+        let is_advancing = partition.is_some_and(|partition| view.has_working_leader(partition));
+
+        if was_known || !is_advancing {
+            LogSize::Known(size.lower_bound())
+        } else {
+            size
+        }
     }
 
     /// Cancels the copies that have landed in a directory which was not chosen for them, and which

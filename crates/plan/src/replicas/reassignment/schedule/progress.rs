@@ -145,7 +145,7 @@ impl ReassignmentSchedule {
                 _ => continue,
             };
 
-            let size = view.partition_bytes(&relocation.id).unwrap_or_default();
+            let size = self.meter.size(view, &relocation.id).lower_bound();
             let new = without(&relocation.target, &relocation.original);
             let total = size.saturating_mul(new.len() as u64);
             copied = copied.saturating_add(total.saturating_sub(lacking));

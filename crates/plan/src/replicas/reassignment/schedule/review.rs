@@ -71,22 +71,35 @@ impl ReassignmentSchedule {
         &added - &self.trusted_leaders(view)
     }
 
-    /// Lists the brokers that are to receive a copy, and whose space is unknown.
+    /// Lists the brokers that are to receive a copy, if their space or its size is unknown.
     pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
         let space = view.disk_space();
-        let moves = self.unfinished_dir_moves(view);
-        let receivers: BTreeSet<_> = self
-            .in_stage(&Stage::Waiting)
-            .flat_map(|relocation| relocation.adding(view))
-            .chain(moves.iter().map(|dir_move| dir_move.broker))
-            .filter(|id| !space.contains_key(id))
-            .collect();
+        let unreported = || "it does not report its free space".to_owned();
 
-        receivers
+        let mut reasons = BTreeMap::new();
+        for relocation in self.in_stage(&Stage::Waiting) {
+            let (name, index) = &relocation.id;
+            for id in relocation.adding(view) {
+                if !space.contains_key(&id) {
+                    reasons.entry(id).or_insert_with(unreported);
+                } else if !view.partition_size(&relocation.id).is_known() {
+                    reasons.entry(id).or_insert_with(|| {
+                        format!("no in-sync replica of {name}-{index} has reported its size")
+                    });
+                }
+            }
+        }
+        for dir_move in self.unfinished_dir_moves(view) {
+            if !space.contains_key(&dir_move.broker) {
+                reasons.entry(dir_move.broker).or_insert_with(unreported);
+            }
+        }
+
+        reasons
             .into_iter()
-            .map(|id| {
+            .map(|(id, reason)| {
                 let subject = format!("that the new replicas fit on broker {id}");
-                Unverified::new(Some(id), subject, "it does not report its free space")
+                Unverified::new(Some(id), subject, reason)
             })
             .collect()
     }

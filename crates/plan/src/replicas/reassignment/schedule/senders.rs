@@ -96,7 +96,7 @@ impl ReassignmentSchedule {
             let copy = RunningCopy {
                 sender: demand.leader?,
                 receivers: demand.remaining.iter().map(|&(broker, _)| broker).collect(),
-                remaining: view.partition_bytes(id).map(|_| demand.remaining_bytes()),
+                remaining: demand.remaining_size().known(),
                 traffic: demand.write_rate.saturating_mul(demand.followers),
                 is_throttled: !finishing.contains(id),
                 is_stuck: relocation.obstacle.is_some(),

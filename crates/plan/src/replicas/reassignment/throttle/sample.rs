@@ -67,7 +67,7 @@ impl Sample {
                 }
 
                 let id = (name.clone(), partition.index);
-                let before = std::mem::replace(size, view.partition_bytes(&id));
+                let before = std::mem::replace(size, view.partition_size(&id).known());
                 let bytes = match (before, *size) {
                     (Some(old), Some(new)) if new > old => new - old,
                     // Without the permission to read sizes, any partition may be written.

@@ -10,7 +10,6 @@ use crate::replicas::placement::disks::Disks;
 use crate::replicas::placement::search::findings::TOLERANCE;
 use crate::replicas::placement::search::leaders::Leaderships;
 use crate::replicas::placement::search::measure::{Measure, Shares};
-use crate::replicas::placement::space::replica_bytes;
 use crate::{Partition, View};
 
 /// The weights of the other measures, against 1 for a broker's bytes. A replica counts as much as
@@ -146,7 +145,7 @@ impl<'a> Builder<'a, '_> {
             };
             for id in &state.hidden {
                 if (self.terms.is_counted)(&id.0, id.1) {
-                    let bytes = replica_bytes(state, id).unwrap_or_default();
+                    let bytes = state.replica_bytes(id).unwrap_or_default();
                     usage.add(bytes, bytes);
                     usage.pinned_bytes += bytes as f64;
                 }
@@ -158,9 +157,9 @@ impl<'a> Builder<'a, '_> {
     fn count(&mut self, name: &SmallString, topic: usize, partition: &'a Partition) -> List<'a> {
         let view = self.view;
         let id = (name.clone(), partition.index);
-        let reported = |broker| replica_bytes(view.brokers.get(broker)?, &id);
-        let size = view.partition_bytes(&id);
-        let copy_bytes = size.unwrap_or_default();
+        let reported = |broker| view.brokers.get(broker)?.replica_bytes(&id);
+        let size = view.partition_size(&id);
+        let copy_bytes = size.lower_bound();
 
         // A single replica with a shorter retention must not make the others appear bloated.
         let mut in_sync: Vec<_> = partition.reported_isr.iter().filter_map(reported).collect();
@@ -185,9 +184,9 @@ impl<'a> Builder<'a, '_> {
             if !is_movable {
                 self.usage[index].pinned_bytes += own_bytes as f64;
             }
-            self.brokers[index].is_unmeasured |= size.is_none();
+            self.brokers[index].is_unmeasured |= !size.is_known();
         }
-        if size.is_none() && !stored.is_empty() {
+        if !size.is_known() && !stored.is_empty() {
             self.unmeasured_topics.insert(name.clone());
         }
 
