@@ -40,7 +40,10 @@ fn changed_keys(listener: &str, before: &NodeProfile, after: &NodeProfile) -> Ve
     let mut keys = Vec::new();
     if protocol.starts_with("SASL_") {
         let setting = Setting::of(listener, MECHANISMS);
-        let enabled = |profile| items(setting.value(profile).unwrap_or_default());
+        // Kafka compares the names of mechanisms with their case.
+        let enabled = |profile| -> BTreeSet<_> {
+            items(setting.value(profile).unwrap_or_default()).collect()
+        };
         if !enabled(before).is_subset(&enabled(after)) {
             keys.push(setting.deciding_key(before, after));
         }
@@ -96,8 +99,7 @@ impl Setting {
 
 fn listener_names(profile: &NodeProfile) -> BTreeSet<String> {
     items(profile.value("listeners").unwrap_or_default())
-        .iter()
-        .filter_map(|listener| Some(listener.split_once("://")?.0.to_owned()))
+        .filter_map(|listener| Some(listener.split_once("://")?.0.to_uppercase()))
         .collect()
 }
 
@@ -112,9 +114,8 @@ fn protocol(profile: &NodeProfile, listener: &str) -> Option<String> {
     }
 
     // Only a controller listener has a default.
-    let controllers = items(profile.value("controller.listener.names")?);
-    controllers
-        .contains(listener)
+    items(profile.value("controller.listener.names")?)
+        .any(|name| name.eq_ignore_ascii_case(listener))
         .then(|| "PLAINTEXT".to_owned())
 }
 
@@ -123,10 +124,8 @@ fn configured<'p>(profile: &'p NodeProfile, key: &str) -> Option<&'p str> {
     (!value.is_empty()).then_some(value)
 }
 
-/// Returns the items of a list, in upper case.
-fn items(list: &str) -> BTreeSet<String> {
+fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
-        .map(|item| item.trim().to_uppercase())
+        .map(str::trim)
         .filter(|item| !item.is_empty())
-        .collect()
 }
