@@ -176,6 +176,9 @@ pub enum RecoveryObstacle {
     /// This broker may have the best log, and can be read once it is unfenced.
     #[error("broker {0} is starting, and may have the best log")]
     Starting(BrokerId),
+    /// The read of the quorum keeps failing, so this fenced broker is not known to be down.
+    #[error("broker {0} may be starting, and DescribeQuorum has failed")]
+    MayBeStarting(BrokerId),
     /// This broker [may acknowledge](RecoveryReplica::may_acknowledge) writes.
     #[error("broker {0} may still acknowledge writes, which the election would discard")]
     UnverifiedStop(BrokerId),
@@ -321,6 +324,7 @@ impl RecoveryPlan {
         journal: Option<&JournalEntry>,
     ) -> Result<RecoveryElection, RecoveryObstacle> {
         let leader = self.best.clone()?;
+        self.require_none_starting(view, options)?;
         let ranking = self.ranking();
 
         // No new order is possible during a reassignment, so `to` accepts the present one.
@@ -437,6 +441,26 @@ impl RecoveryPlan {
         Ok(())
     }
 
+    /// Fails if a broker that appears down may be starting, and so may have the best log. The
+    /// operator can choose a replica instead, or confirm that the broker has stopped.
+    fn require_none_starting(
+        &self,
+        view: &View,
+        options: &RecoveryOptions,
+    ) -> Result<(), RecoveryObstacle> {
+        if !view.may_miss_starting || options.to.is_some() {
+            return Ok(());
+        }
+
+        let unconfirmed = self.replicas.iter().find(|replica| {
+            replica.state == ReplicaState::BrokerDown && !options.stopped.contains(&replica.broker)
+        });
+        match unconfirmed {
+            Some(replica) => Err(RecoveryObstacle::MayBeStarting(replica.broker)),
+            None => Ok(()),
+        }
+    }
+
     /// Whether a replica could win instead of `leader`, because it comes earlier in the assignment.
     fn has_earlier_rival(&self, leader: BrokerId, accepts_order: bool) -> bool {
         let mut earlier = self
@@ -492,7 +516,7 @@ impl RecoveryObstacle {
             Self::Overruled(_) => "overruled",
             Self::Reassigning => "reassigning",
             Self::Changed => "changed",
-            Self::Starting(_) => "broker_starting",
+            Self::Starting(_) | Self::MayBeStarting(_) => "broker_starting",
             Self::UnverifiedStop(_) => "unverified_stop",
             Self::ShuttingDown(_) => "shutting_down",
         }

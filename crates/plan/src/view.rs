@@ -39,6 +39,9 @@ pub struct View {
     /// The brokers that are fenced but fetch the metadata log, as during a log recovery. Only the
     /// views for a health check and for a recovery have them.
     pub starting: BTreeSet<BrokerId>,
+    /// Whether [`Self::starting`] may be incomplete, because DescribeQuorum keeps failing although
+    /// neither a permission nor a version rules it out. Only the view for a recovery has this.
+    pub may_miss_starting: bool,
     /// The brokers that were [in sync but unlisted](Cluster::unlisted_brokers) when the view was
     /// read.
     pub unlisted: BTreeSet<BrokerId>,
@@ -102,7 +105,7 @@ pub struct BrokerState {
     pub deletion_delay: Option<Duration>,
     /// The broker's `min.insync.replicas`, if it was read. Topics without their own inherit it.
     pub default_min_isr: Option<usize>,
-    /// The sources of the leader and follower replication throttle rates that the broker reported.
+    /// The sources of the broker's dynamic leader and follower replication throttle rates.
     pub throttle_sources: BTreeSet<SettingSource>,
     /// The source of the broker's dynamic rate for moves between log directories, if it has one.
     pub dir_rate_source: Option<SettingSource>,
@@ -235,6 +238,7 @@ impl View {
             round_trip: Duration::ZERO,
             just_fenced: BTreeSet::new(),
             starting: BTreeSet::new(),
+            may_miss_starting: false,
             unlisted: BTreeSet::new(),
             unverified: Vec::new(),
             stalled_links: Vec::new(),

@@ -28,10 +28,10 @@ use self::fenced::{FencedBrokers, MinIsrs};
 use super::admission::Terms;
 use super::moves::batched::{WaveOptions, run_waves};
 use super::moves::health::{Gate, HealthCheck, RECOVERY_WAIT, without_evidence};
-use super::read::view::find_starting;
+use super::read::view::{find_starting, retry_find_starting};
 use super::reorder::Rejections;
 use super::{
-    Event, JournalFile, LeadershipError, Poller, ViewOptions, observe_with_elr, read_view,
+    Event, JournalFile, LeadershipError, Poller, ViewOptions, boxed, observe_with_elr, read_view,
     topic_partition,
 };
 use crate::{Admin, PartitionError, TopicSelection};
@@ -116,7 +116,9 @@ impl<'a> Recovery<'a> {
             ..ViewOptions::default()
         };
         let mut view = read_view(admin, options).await?;
-        find_starting(admin, &mut view).await;
+        let is_read = find_starting(admin, &mut view).await
+            || boxed(retry_find_starting(admin, &mut view)).await;
+        view.may_miss_starting = !is_read;
         Ok(view)
     }
 

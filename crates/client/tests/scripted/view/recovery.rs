@@ -589,6 +589,68 @@ async fn unclean_election_is_not_repeated_after_a_lost_response() {
     assert_eq!(election.finish()[&names[0]], Outcome::Unknown);
 }
 
+/// Makes the `failing` brokers return `error` for DescribeQuorum, or else send no response.
+fn fail_quorum_reads(cluster: &Cluster, failing: &[usize], error: Option<ErrorCode>) {
+    for &id in failing {
+        cluster
+            .broker(id)
+            .on(move |_, _: DescribeQuorumRequest| match error {
+                Some(code) => Reply::Answer(DescribeQuorumResponse {
+                    error_code: code.0,
+                    ..Default::default()
+                }),
+                None => Reply::Silence,
+            });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_quorum_read_refuses_a_recovery_beside_a_fenced_replica() {
+    let fenced = BrokerId(2);
+    let refused = RecoveryOutcome::Skipped(RecoveryObstacle::MayBeStarting(fenced));
+    let recovered = RecoveryOutcome::Recovered(BrokerId(1));
+    let failed = Some(ErrorCode::UNKNOWN_SERVER_ERROR);
+    let denied = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+
+    let bare = RecoveryOptions::default();
+    let mut chosen = bare.clone();
+    chosen.to = Some(BrokerId(1));
+    let mut confirmed = bare.clone();
+    confirmed.stopped.insert(fenced);
+
+    for (failing, error, options, expected) in [
+        (&[1, 3][..], None, &bare, &refused),
+        (&[1, 3], failed, &bare, &refused),
+        (&[1, 3], failed, &chosen, &recovered),
+        (&[1, 3], failed, &confirmed, &recovered),
+        (&[1, 3], denied, &bare, &recovered),
+        (&[1], None, &bare, &recovered),
+        (&[3], None, &bare, &recovered),
+    ] {
+        for begins_at_prompt in [false, true] {
+            let cluster = offline_with_a_choice();
+            if !begins_at_prompt {
+                fail_quorum_reads(&cluster, failing, error);
+            }
+
+            let admin = cluster.admin().await;
+            let dir = tempfile::tempdir().unwrap();
+            let journal = JournalFile::open(dir.path().join("journal")).unwrap();
+            let view = Recovery::read_view(&admin).await.unwrap();
+            let planned = Recovery::plan(&admin, view, |_, _| true, options.clone(), journal);
+            let mut recovery = planned.await.unwrap();
+
+            fail_quorum_reads(&cluster, failing, error);
+            recovery.run(WaveOptions::default(), drop).await.unwrap();
+
+            let case = format!("brokers {failing:?}, {error:?}, {options:?}, {begins_at_prompt}");
+            let outcome = &recovery.partitions()[&("t".into(), 0)].outcome;
+            assert_eq!(outcome, expected, "{case}");
+            assert_eq!(leader(&cluster) == 1, *expected == recovered, "{case}");
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn failed_quorum_read_refuses_an_unclean_election_beside_a_fenced_replica() {
     let (winner, fenced) = (BrokerId(1), BrokerId(2));
@@ -608,17 +670,7 @@ async fn failed_quorum_read_refuses_an_unclean_election_beside_a_fenced_replica(
         (&[3], None, None, &Outcome::Changed),
     ] {
         let cluster = offline_with_a_choice();
-        for &id in failing {
-            cluster
-                .broker(id)
-                .on(move |_, _: DescribeQuorumRequest| match error {
-                    Some(code) => Reply::Answer(DescribeQuorumResponse {
-                        error_code: code.0,
-                        ..Default::default()
-                    }),
-                    None => Reply::Silence,
-                });
-        }
+        fail_quorum_reads(&cluster, failing, error);
 
         let (outcome, _) = elect_uncleanly(&cluster, forced).await;
         assert_eq!(outcome, *expected, "brokers {failing:?}, {error:?}");
