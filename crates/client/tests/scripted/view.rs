@@ -12,6 +12,7 @@ mod observers;
 mod offsets;
 mod pace;
 mod platforms;
+mod rates;
 mod readiness;
 mod records;
 mod recovery;

@@ -8,9 +8,7 @@ use klamm_client::{
     Admin, ConfigResource, ConfigResourceKind, ConfigSource, DescribeConfigsOptions, ErrorCode,
 };
 use klamm_plan::advice::ReassignmentTraces;
-use klamm_plan::{
-    ConfigValues, ReassignmentJournal, SettingSource, TemporaryConfig, Unverified, View,
-};
+use klamm_plan::{ConfigValues, ReassignmentJournal, TemporaryConfig, Unverified, View};
 
 use super::config_changes::{Changes, INCOMPLETE};
 use super::file::MIN_ISR;
@@ -24,7 +22,7 @@ use crate::ui::exit::Exit;
 use crate::ui::interrupt::Interrupt;
 use crate::ui::output::{Output, show};
 use crate::ui::progress::reading;
-use crate::ui::table::{Align, Look, Table, abridged, named_brokers};
+use crate::ui::table::{Align, Look, Table, abridged};
 use crate::ui::unfinished::describe;
 
 const RATES: [&str; 3] = [
@@ -59,7 +57,6 @@ async fn clear(admin: &Admin, args: &ReassignmentsArgs, out: &Output) -> Result<
     unverified.extend(denied);
     args.strict.enforce(&unverified, out)?;
 
-    warn_of_static_rates(&view, out);
     if throttles.is_empty() {
         return show("no throttles found\n", out).map(|()| Exit::Done);
     }
@@ -229,21 +226,6 @@ fn own_source(resource: &ConfigResource) -> ConfigSource {
         ConfigResourceKind::Topic => ConfigSource::DynamicTopic,
         _ if resource.name.is_empty() => ConfigSource::DynamicBrokerDefault,
         _ => ConfigSource::DynamicBroker,
-    }
-}
-
-fn warn_of_static_rates(view: &View, out: &Output) {
-    let brokers: BTreeSet<_> = view
-        .brokers
-        .iter()
-        .filter(|(_, broker)| broker.throttle_sources.contains(&SettingSource::File))
-        .map(|(&id, _)| id)
-        .collect();
-    if !brokers.is_empty() {
-        out.warn(&format!(
-            "this command cannot remove the rates in the properties file of {}",
-            named_brokers(&brokers)
-        ));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::advice::Mitigation;
-use klamm_plan::{BrokerId, Correction, Finding, SettingSource, View};
+use klamm_plan::{BrokerId, Correction, Finding, View};
 
 use super::goals::level_factors;
 use super::{GENERATE, Remedy, add_replicas, min_isr, topic_flag};
@@ -185,9 +185,6 @@ fn command_for(correction: &Correction) -> Option<String> {
     Some(match correction {
         Correction::Elect => command::planned("elect --all --dry-run"),
         Correction::Reorder => command::planned("balance --dry-run"),
-        Correction::RemoveThrottle(id, SettingSource::File) => {
-            format!("# delete the rates from the properties file of broker {id}, and restart it")
-        }
         Correction::RemoveThrottle(..) => {
             command::for_all_topics("reassignments --clear-throttles")
         }

@@ -49,15 +49,7 @@ impl Settings {
         broker.throttle_sources = limits.map(source_of).collect();
         broker.leader_rate = limit(LEADER_RATE).and(self.parse(LEADER_RATE));
         broker.follower_rate = limit(FOLLOWER_RATE).and(self.parse(FOLLOWER_RATE));
-
-        // A rate in the properties file is deliberate, because no tool leaves one there.
-        let dir_rate = limit(DIR_RATE).filter(|rate| {
-            matches!(
-                rate.source,
-                ConfigSource::DynamicBroker | ConfigSource::DynamicBrokerDefault
-            )
-        });
-        broker.dir_rate_source = dir_rate.map(source_of);
+        broker.dir_rate_source = limit(DIR_RATE).map(source_of);
     }
 
     fn parse<T: FromStr>(&self, key: &str) -> Option<T> {
@@ -65,16 +57,22 @@ impl Settings {
     }
 }
 
-/// Whether a throttle rate differs from the default. A value that the broker hides does.
+/// Whether a throttle rate limits the broker. A value that the broker hides does. Kafka reports a
+/// rate in the properties file too, but applies only dynamic ones.
 pub(super) fn is_limit(rate: &ConfigEntry) -> bool {
-    rate.value.as_deref().map(str::parse) != Some(Ok(i64::MAX))
+    let is_static = matches!(
+        rate.source,
+        ConfigSource::StaticBroker | ConfigSource::Default
+    );
+    let is_unlimited = rate.value.as_deref().map(str::parse) == Some(Ok(i64::MAX));
+
+    !is_static && !is_unlimited
 }
 
 /// A rate from an unknown source counts as the broker's own, which is the usual case.
 fn source_of(rate: &ConfigEntry) -> SettingSource {
     match rate.source {
         ConfigSource::DynamicBrokerDefault => SettingSource::Cluster,
-        ConfigSource::StaticBroker => SettingSource::File,
         _ => SettingSource::Node,
     }
 }
