@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use klamm_plan::{Cluster, Leadership, Move, Obstacle, Operation, Plan, View};
 
-use crate::BrokerId;
 use crate::leadership::{Admission, Outcome};
+use crate::{BrokerId, TopicPartition};
 
 /// The result of executing a plan, completely or in part.
 #[derive(Clone, Debug)]
@@ -25,6 +25,9 @@ pub struct Execution {
     pub lagging_leaders: BTreeSet<BrokerId>,
     /// The decisions of a paced run about the brokers that were not known to work as leaders.
     pub admissions: Vec<Admission>,
+    /// The partitions of a run whose new leader has had no admission, because it has replaced a
+    /// leader that did not work. A forecast and a [handover](crate::leadership::Handover) list none.
+    pub waived_trials: BTreeSet<TopicPartition>,
     /// The results of the brokers whose [unfit](Admission::unfit) replicas the run puts last. They
     /// do not fail it.
     pub followers: Vec<Admission>,

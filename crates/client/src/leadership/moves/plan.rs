@@ -65,6 +65,8 @@ pub struct Executor<'a> {
     /// obstacle of each that was skipped.
     requested: BTreeMap<TopicPartition, Outcome>,
     lagging_leaders: BTreeSet<BrokerId>,
+    /// The partitions that this run has elected in a trial, or after an admission.
+    admitted_elections: BTreeSet<TopicPartition>,
     /// Follows from the [`Purpose`] of the current run.
     procedure: Procedure,
     restore_rules: RestoreRules,
@@ -106,6 +108,7 @@ impl<'a> Executor<'a> {
             awaits_postcondition: false,
             requested: BTreeMap::new(),
             lagging_leaders: BTreeSet::new(),
+            admitted_elections: BTreeSet::new(),
             procedure: Procedure::default(),
             selected: None,
             is_all_or_nothing: false,

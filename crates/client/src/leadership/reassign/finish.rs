@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_plan::{HandOver, Partition};
+use klamm_plan::HandOver;
 use tokio::time::Instant;
 
 use super::{ReassignError, ReassignEvent, Reassigner};
@@ -156,16 +156,10 @@ impl Reassigner<'_> {
 
     /// Records the admissions of a hand-over, and the brokers that need no further trial.
     fn record(&mut self, execution: Execution) {
-        // A leader that has failed meanwhile was replaced without an admission.
-        let view = &execution.view;
-        let has_kept_working = |before: &Partition| {
-            before.leader.is_some_and(|id| view.is_usable(id)) && !view.needs_new_leader(before)
-        };
-
         let mut admitted = BTreeSet::new();
         for (change, outcome) in execution.plan.moves().iter().zip(&execution.outcomes) {
-            let before = execution.before.partition(&change.topic, change.partition);
-            if *outcome == Outcome::Changed && before.is_some_and(has_kept_working) {
+            let name = topic_partition(&(change.topic.clone(), change.partition));
+            if *outcome == Outcome::Changed && !execution.waived_trials.contains(&name) {
                 admitted.insert(change.target[0]);
             }
         }

@@ -122,3 +122,27 @@ async fn batched_leader_election_aborts_if_a_log_directory_that_holds_replicas_f
         assert_eq!(*listings.lock().unwrap() == 1, disk != Disk::SpareFails);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn trial_is_waived_only_for_the_successor_of_a_faulty_leader() {
+    for (is_refusing, waived) in [(false, 0), (true, WAVES as usize)] {
+        let cluster = displaced();
+        if is_refusing {
+            cluster.network.remove(&broker(2));
+        }
+
+        let admin = cluster.admin().await;
+        let view = read_view(&admin, Default::default()).await.unwrap();
+        let mut plan = plan::elect(&view.cluster, (0..WAVES).map(|index| ("t", index))).unwrap();
+        plan.begin_apply(&view.cluster).unwrap();
+
+        let mut executor = Executor::with_view(&admin, plan, view, std::time::Instant::now());
+        let mut options = ExecuteOptions::default();
+        options.batch_size = NonZeroUsize::MIN;
+        executor.run(options, |_| {}).await.unwrap();
+
+        let execution = executor.finish();
+        assert_eq!(execution.after.leader_counts()[&BrokerId(1)], 3);
+        assert_eq!(execution.waived_trials.len(), waived, "{is_refusing}");
+    }
+}

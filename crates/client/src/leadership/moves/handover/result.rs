@@ -135,6 +135,7 @@ impl Handover<'_> {
             outcomes,
             view,
             lagging_leaders: BTreeSet::new(),
+            waived_trials: BTreeSet::new(),
             admissions,
             followers,
         }

@@ -44,6 +44,7 @@ impl Executor<'_> {
         }
         Execution {
             lagging_leaders,
+            waived_trials: BTreeSet::new(),
             ..self.execution(after, &unchanged)
         }
     }

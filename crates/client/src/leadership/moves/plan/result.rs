@@ -72,6 +72,13 @@ impl Executor<'_> {
             .map(|change| self.outcome(change, &after, requested.get(&name_of(change))))
             .collect();
 
+        let moves = self.plan.moves().iter();
+        let waived_trials = moves
+            .filter(|change| self.has_new_leader(change))
+            .map(name_of)
+            .filter(|name| !self.admitted_elections.contains(name))
+            .collect();
+
         let mut plan = Plan::clone(&self.plan);
         if self.is_verified {
             plan.record(&after);
@@ -97,6 +104,7 @@ impl Executor<'_> {
             view,
             lagging_leaders: self.lagging_leaders.clone(),
             admissions: self.admissions.clone(),
+            waived_trials,
             followers: self.followers.clone(),
         }
     }

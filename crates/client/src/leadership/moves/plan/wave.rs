@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::Executor;
 use crate::leadership::moves::name_of;
+use crate::leadership::moves::paced::PacedWork;
 use crate::leadership::read::metadata::read_metadata;
 use crate::leadership::reorder::reorder;
 use crate::leadership::request::{Outcome, elect};
@@ -103,6 +104,9 @@ impl Executor<'_> {
             .filter(|change| elections.contains(&name_of(change)))
         {
             self.lagging_leaders.extend(self.lagging_leader(change));
+            if self.must_wait(change) {
+                self.admitted_elections.insert(name_of(change));
+            }
         }
         Ok(elections)
     }
