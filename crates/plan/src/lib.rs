@@ -26,6 +26,7 @@ mod error;
 mod glob;
 mod health;
 mod leaders;
+pub mod limits;
 pub mod pacing;
 mod recovery;
 mod replicas;

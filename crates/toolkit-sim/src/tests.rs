@@ -7,6 +7,7 @@ mod incidents;
 mod light_traffic;
 mod lookups;
 mod lost_reorders;
+mod new_replicas;
 mod orders;
 mod pairs;
 mod pauses;

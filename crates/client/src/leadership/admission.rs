@@ -62,7 +62,7 @@ use klamm_plan::{Cluster, Ground, Partition, View};
 use self::compare::compare_listeners;
 pub use self::compare::defaults::ShortRetention;
 pub(super) use self::compare::defaults::{find_short_retentions, retain_inherited};
-pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, logs, relaxes_limit};
+pub(super) use self::compare::{Comparison, Finding, Part, Role, compare, logs};
 pub(super) use self::drains::DrainRecord;
 use self::examine::examine;
 pub use self::result::{Admission, AdmissionResult, Deferral};

@@ -6,6 +6,7 @@ use std::fmt;
 use klamm_protocol::{BrokerId, SmallString};
 
 use super::AdmissionStep;
+use crate::limits::is_retention;
 use crate::policy::{Evidence, Overrides, Rules};
 use crate::{Expectation, Gap, PartitionId, Refusal, UntimedReplica, Unverified};
 
@@ -18,8 +19,6 @@ pub enum Finding {
         broker: BrokerId,
         /// The key in the broker's config.
         key: &'static str,
-        /// Whether it is a retention setting, under which a follower deletes records too.
-        is_retention: bool,
         /// Whether the broker compacts logs that the present leaders do not.
         enables_compaction: bool,
         /// The topics that it affects, each with the broker from which it differs.
@@ -170,10 +169,10 @@ impl Finding {
         match *self {
             Self::Setting {
                 broker,
-                is_retention: true,
+                key,
                 enables_compaction,
                 ..
-            } => Some((broker, enables_compaction)),
+            } if is_retention(key) => Some((broker, enables_compaction)),
             _ => None,
         }
     }

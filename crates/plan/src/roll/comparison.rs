@@ -6,7 +6,8 @@ use klamm_protocol::BrokerId;
 use serde::{Deserialize, Serialize};
 
 use super::{RollNode, RollPlan};
-use crate::{Change, ChangeKind, Hazard, NodeProfile};
+use crate::limits::tightens_limit;
+use crate::{Change, ChangeKind, Expectations, Hazard, Mismatch, NodeProfile};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, expecting = "a comparison object")]
@@ -60,10 +61,24 @@ impl RollNode {
         self.comparison.changes.as_deref()
     }
 
-    /// Returns the risky changes that an earlier roll seems to have made. The baseline has the
-    /// [other brokers' values](Self::infer_baseline) of those settings.
+    /// Returns the risky changes and stricter limits that an earlier roll seems to have made. The
+    /// baseline has the [other brokers' values](Self::infer_baseline) of those settings.
     pub fn earlier_changes(&self) -> &[Change] {
         &self.comparison.earlier_changes
+    }
+
+    /// [Judges](Expectations::judge) the restarted node, which has this `profile`.
+    ///
+    /// A roll finds a stricter limit when it returns leadership to a broker. That does not happen
+    /// if an earlier roll has drained the broker, so such a limit counts as risky here.
+    pub fn judge(&self, expect: &Expectations, profile: &NodeProfile) -> Result<(), Mismatch> {
+        let keeps_stricter_limit = |change: &Change| {
+            let mut earlier = self.earlier_changes().iter();
+            tightens_limit(change) && earlier.any(|earlier| earlier.key == change.key)
+        };
+
+        let changes = self.changes().unwrap_or_default();
+        expect.judge_with(profile, changes, self.is_broker, keeps_stricter_limit)
     }
 
     /// Iterates over the changes that are probably mistakes.
@@ -95,8 +110,9 @@ impl RollNode {
     }
 
     /// Allows for an earlier roll that has stopped at this broker, and whose plan is lost. If all
-    /// `peers` agree on a setting from which it differs in a risky way, their value becomes its
-    /// baseline. Its restart then stops this roll too, unless it removes that difference.
+    /// `peers` agree on a setting from which it differs in a risky way or by a stricter limit,
+    /// their value becomes its baseline. Its restart then stops this roll too, unless it removes
+    /// that difference.
     pub fn infer_baseline(&mut self, peers: &[&NodeProfile]) {
         if self.is_touched() || !self.earlier_changes().is_empty() {
             return;

@@ -32,13 +32,16 @@ fn retry(own: &str, peers: [&str; 2]) -> RollPlan {
 }
 
 /// Restarts the drained broker with the settings `new`, and returns whether it passes.
-fn passes(mut roll: RollPlan, new: &str) -> bool {
+fn passes(roll: RollPlan, new: &str) -> bool {
+    passes_with(roll, new, "")
+}
+
+fn passes_with(mut roll: RollPlan, new: &str, expected: &str) -> bool {
     let new = profile(new);
     drained(&mut roll).enter(RollPhase::Starting);
     roll.record_profile(DRAINED, Some(&new));
 
-    let changes = drained(&mut roll).changes().unwrap();
-    expect("").judge(&new, changes, true).is_ok()
+    drained(&mut roll).judge(&expect(expected), &new).is_ok()
 }
 
 #[test]
@@ -58,6 +61,24 @@ fn retry_stops_at_the_drained_broker_until_it_is_corrected() {
 }
 
 #[test]
+fn retry_stops_at_a_stricter_limit_until_it_is_corrected_or_expected() {
+    for (key, usual, strict, other_strict) in [
+        ("message.max.bytes", 2_000, 1_000, 1_500),
+        ("group.min.session.timeout.ms", 10, 30, 20),
+        ("offsets.retention.minutes", 30, 10, 20),
+    ] {
+        let with = |value: u32| format!("default:{key}={usual} {key}={value}");
+        let unset = format!("default:{key}={usual}");
+        let roll = || retry(&with(strict), [&unset, &with(usual)]);
+
+        assert!(!passes(roll(), &with(strict)), "{key}");
+        assert!(!passes(roll(), &with(other_strict)), "{key}");
+        assert!(passes(roll(), &unset), "{key}");
+        assert!(passes_with(roll(), &with(strict), key), "{key}");
+    }
+}
+
+#[test]
 fn drained_broker_keeps_its_own_baseline_without_a_risky_difference_from_all_peers() {
     for (own, peers) in [
         ("log.retention.hours=720 a.b=1 directory=B", [""; 2]),
@@ -66,6 +87,16 @@ fn drained_broker_keeps_its_own_baseline_without_a_risky_difference_from_all_pee
         (SHORT, ["", "log.retention.hours=720"]),
         ("", ["broker.rack=a", ""]),
         (AUTHORIZER, [""; 2]),
+        ("message.max.bytes=3", ["message.max.bytes=2"; 2]),
+        (
+            "message.max.bytes=1",
+            ["message.max.bytes=1", "message.max.bytes=2"],
+        ),
+        (
+            "default:message.max.bytes=1",
+            ["default:message.max.bytes=2"; 2],
+        ),
+        ("min.insync.replicas=2", ["min.insync.replicas=1"; 2]),
     ] {
         let mut roll = retry(own, peers);
         assert_eq!(drained(&mut roll).baseline(), Some(&profile(own)), "{own}");

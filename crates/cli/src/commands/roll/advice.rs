@@ -6,6 +6,7 @@ use klamm_client::leadership::{
     Roll, RollChoice, RollPart, StopCause, ViewOptions, WaitReason, Waiver, read_view,
 };
 use klamm_client::{Admin, BrokerId};
+use klamm_plan::limits::tightens_limit;
 use klamm_plan::{Cause, Change, Hazard, Mismatch, RollNode, RollPhase, RollPlan, View};
 
 use super::args::{RollArgs, expect_flags};
@@ -369,7 +370,8 @@ fn is_unwanted_change(cause: &StopCause) -> bool {
 }
 
 fn is_harmless(mismatch: &Mismatch) -> bool {
-    mismatch.unmet.is_empty() && mismatch.unexpected.iter().all(|it| it.hazard().is_none())
+    let is_harmful = |change: &Change| change.hazard().is_some() || tightens_limit(change);
+    mismatch.unmet.is_empty() && !mismatch.unexpected.iter().any(is_harmful)
 }
 
 /// Says which nodes have restarted, and which are drained.

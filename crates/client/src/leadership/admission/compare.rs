@@ -7,6 +7,7 @@ mod listeners;
 pub(crate) mod logs;
 mod settings;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use klamm_plan::admission::{Finding, Part};
@@ -14,7 +15,6 @@ use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{BrokerStatus, ReassignmentPlan, Refusal, Refusals, Unfit, View};
 use klamm_protocol::SmallString;
 
-pub(crate) use self::settings::{is_deleting, is_retention, relaxes_limit};
 use super::{Admission, AdmissionResult, AdmissionStep, Deferral, Incoming, Policy, find};
 use crate::leadership::file::drains::unconfirmed_copies;
 use crate::leadership::{DrainFile, boxed, topic_partition};
@@ -54,7 +54,11 @@ pub(crate) async fn compare(
     policy: &Policy,
     role: Role<'_>,
 ) -> Comparison {
-    let peers = find_peers(view, incoming);
+    let mut peers = find_peers(view, incoming);
+    if let Role::Replica(plan) = role {
+        add_stand_ins(view, plan, &mut peers);
+    }
+
     let pairs = pairs_of(&peers);
     let mut findings = settings::compare(admin, view, &pairs, policy, role).await;
     if let Role::Replica(_) = role {
@@ -98,6 +102,54 @@ fn find_peers(view: &View, incoming: &Incoming) -> Peers {
         }
     }
     peers
+}
+
+/// Gives each new replica of `plan` a second peer if its first one does not respond. Otherwise, a
+/// harmful setting would go unnoticed until a failover elects that replica.
+fn add_stand_ins(view: &View, plan: &ReassignmentPlan, peers: &mut Peers) {
+    let responds = |id| view.status(id).is_some_and(BrokerStatus::responds);
+
+    for (&broker, replicas) in peers {
+        let uncompared: BTreeSet<_> = replicas
+            .iter()
+            .filter(|(_, peer)| !responds(*peer))
+            .map(|(name, _)| name.clone())
+            .collect();
+        if uncompared.is_empty() {
+            continue;
+        }
+
+        let mut stand_ins = BTreeMap::new();
+        for assignment in plan.assignments() {
+            let name = topic_partition(&assignment.partition);
+            if !assignment.adding.contains(&broker) || !uncompared.contains(&name) {
+                continue;
+            }
+
+            let stand_in = stand_ins
+                .entry(name.topic.clone())
+                .or_insert_with(|| find_stand_in(view, broker, &name.topic));
+            replicas.extend(stand_in.map(|id| (name, id)));
+        }
+    }
+}
+
+/// Returns the responding broker whose settings are the most likely to be right for `topic`: the
+/// one that leads the most partitions of it, or else of the cluster. A broker that is new too, or
+/// that was refused, leads none.
+fn find_stand_in(view: &View, broker: BrokerId, topic: &str) -> Option<BrokerId> {
+    let mut led = BTreeMap::<_, (usize, usize)>::new();
+    for (name, _, partition) in view.cluster.partitions() {
+        if let Some(leader) = partition.leader {
+            let (of_topic, of_all) = led.entry(leader).or_default();
+            *of_topic += usize::from(**name == *topic);
+            *of_all += 1;
+        }
+    }
+
+    let mut candidates: Vec<_> = view.brokers.keys().copied().collect();
+    candidates.sort_by_key(|id| Reverse(led.get(id)));
+    find_peer(view, broker, &candidates)
 }
 
 fn pairs_of(peers: &Peers) -> Pairs {

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use klamm_plan::admission::AdmissionStep;
+use klamm_plan::limits::{is_deleting, is_retention};
 use klamm_plan::policy::{Evidence, Overrides, Rules};
 use klamm_plan::{Gap, Ground, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
 
-use super::compare::{is_deleting, is_retention};
 use super::find;
 use crate::leadership::DrainFile;
 use crate::{BrokerId, TopicPartition};

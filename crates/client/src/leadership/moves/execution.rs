@@ -26,7 +26,8 @@ pub struct Execution {
     /// The decisions of a paced run about the brokers that were not known to work as leaders.
     pub admissions: Vec<Admission>,
     /// The partitions of a run whose new leader has had no admission, because it has replaced a
-    /// leader that did not work. A forecast and a [handover](crate::leadership::Handover) list none.
+    /// leader that did not work. A forecast and a [handover](crate::leadership::Handover) list
+    /// none.
     pub waived_trials: BTreeSet<TopicPartition>,
     /// The results of the brokers whose [unfit](Admission::unfit) replicas the run puts last. They
     /// do not fail it.

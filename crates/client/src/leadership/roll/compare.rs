@@ -111,10 +111,7 @@ impl<N: FnMut(RollEvent)> Run<'_, '_, N> {
     /// Fails if node `id` differs from the expectations, or has a risky change without any.
     fn judge(&mut self, id: BrokerId, profile: &NodeProfile) -> Result<(), LeadershipError> {
         let node = self.node(id);
-        let changes = node.changes().unwrap_or_default();
-
-        let expect = &self.roll.options.expect;
-        let Err(mismatch) = expect.judge(profile, changes, node.is_broker) else {
+        let Err(mismatch) = node.judge(&self.roll.options.expect, profile) else {
             return Ok(());
         };
 

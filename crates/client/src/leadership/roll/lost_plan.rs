@@ -2,10 +2,10 @@
 //! volume.
 //!
 //! With the failed broker's bad settings as its baseline, each retry would accept one more broker.
-//! But that broker is drained, so a drained broker's risky settings are compared with those of the
-//! others. A failed trial or verification shows in no setting. A strict roll then stops if the
-//! drained broker is ahead of the others with the expected change. A drain alone is often
-//! deliberate, and only warns.
+//! But that broker is drained, so a drained broker's risky settings and its limits are compared
+//! with those of the others. A failed trial or verification shows in no setting. A strict roll then
+//! stops if the drained broker is ahead of the others with the expected change. A drain alone is
+//! often deliberate, and only warns.
 
 use std::collections::BTreeSet;
 

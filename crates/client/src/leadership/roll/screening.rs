@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use klamm_plan::limits::relaxes_limit;
 use klamm_plan::policy::{Overrides, Rules};
 use klamm_plan::{Change, Expectation, Gap, Refusals, RollNode, RollPhase, RollState, View};
 use klamm_protocol::BrokerId;
@@ -13,8 +14,7 @@ use super::run::Run;
 use super::{Roll, RollEvent, StopCause};
 use crate::leadership::admission::followers::{compare_followers, followers, unfit_of};
 use crate::leadership::admission::{
-    Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, passed_replicas, relaxes_limit, screen,
-    successors,
+    Incoming, Policy, RETRY_PAUSE, Replicas, incoming_of, passed_replicas, screen, successors,
 };
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::{Admission, AdmissionStep, LeadershipError, topic_partition};

@@ -151,7 +151,7 @@ fn requests_retention(resource: &DescribeConfigsResource) -> bool {
 }
 
 /// Compares broker 2 as the preferred leader of `t-0`, in a default election.
-async fn is_admitted(cluster: &Cluster) -> bool {
+pub(super) async fn is_admitted(cluster: &Cluster) -> bool {
     set_replicas(cluster, 0, &[2, 1]);
     let admin = cluster.admin().await;
     let election = Election::new(&admin, ElectionType::Preferred);

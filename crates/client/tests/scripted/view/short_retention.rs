@@ -6,7 +6,7 @@ use klamm_protocol::messages::elect_leaders::ElectLeadersRequest;
 use klamm_protocol::messages::metadata::MetadataResponseTopic;
 
 use super::check::check;
-use super::records::set_described;
+use super::records::{is_admitted, set_described};
 use super::*;
 use crate::support::asked;
 
@@ -171,5 +171,35 @@ async fn hidden_topics_are_not_elected_after_a_failed_read_of_a_retention() {
             "{result:?}"
         );
         assert_eq!(has_null_list, is_sent);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_retention_counts_only_if_the_effective_cleanup_policy_deletes() {
+    for (default_policy, own_policy, counts) in [
+        ("compact", None, false),
+        ("compact", Some("delete"), true),
+        ("compact,delete", None, true),
+        ("delete", Some("compact"), false),
+    ] {
+        let cluster = healthy(&modern(), 1);
+        set_described(&cluster, move |id, resource| {
+            if resource.resource_type == TOPIC {
+                return Ok(vec![match own_policy {
+                    Some(policy) => ("cleanup.policy", policy, DYNAMIC_TOPIC),
+                    None => ("cleanup.policy", default_policy, STATIC_BROKER),
+                }]);
+            }
+            let retention = if id == 2 { "1000" } else { "9000" };
+            Ok(vec![
+                ("log.retention.ms", retention, STATIC_BROKER),
+                ("log.cleanup.policy", default_policy, STATIC_BROKER),
+            ])
+        });
+
+        let case = format!("{own_policy:?} beside a default of {default_policy}");
+        let outcome = check(&cluster.admin().await, |_| {}).await;
+        assert_eq!(!outcome.short_retentions.is_empty(), counts, "{case}");
+        assert_eq!(!is_admitted(&cluster).await, counts, "{case}");
     }
 }

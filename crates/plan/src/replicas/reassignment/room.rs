@@ -194,7 +194,7 @@ impl Disk<'_> {
 }
 
 impl Fit {
-    /// Fails unless the copy is known to fit on `broker`. `explain` says which directory is too full.
+    /// Fails unless the copy is known to fit on `broker`. `explain` says which directory is full.
     pub(super) fn require(
         self,
         broker: BrokerId,

@@ -121,9 +121,20 @@ impl Expectations {
         changes: &[Change],
         is_broker: bool,
     ) -> Result<(), Mismatch> {
+        self.judge_with(profile, changes, is_broker, |_| false)
+    }
+
+    /// Like [`Self::judge`], but further changes count as risky.
+    pub(in crate::roll) fn judge_with(
+        &self,
+        profile: &NodeProfile,
+        changes: &[Change],
+        is_broker: bool,
+        is_also_risky: impl Fn(&Change) -> bool,
+    ) -> Result<(), Mismatch> {
         let is_unexpected = |change: &&Change| {
             if self.is_empty() {
-                change.hazard_on(is_broker).is_some()
+                change.hazard_on(is_broker).is_some() || is_also_risky(change)
             } else {
                 !self.allows(change)
             }

@@ -2,6 +2,7 @@
 
 use super::value::is_same;
 use super::{Change, ChangeKind, Hazard, NodeProfile, SettingSource};
+use crate::limits::tightens_limit;
 
 /// Stands for the rack that a broker has lost, which no other broker shows.
 const UNKNOWN_RACK: &str = "(unknown)";
@@ -41,12 +42,13 @@ impl NodeProfile {
         inferred
     }
 
-    /// Returns the risky differences from `peer` that a restart with another file could explain.
+    /// Returns the differences from `peer` that stop a roll, and that a restart with another file
+    /// could explain.
     fn risky_since(&self, peer: &Self) -> Vec<Change> {
         let mut changes = self.changes_since(peer);
         changes.retain(|change| {
             let is_in_file = !matches!(change.kind, ChangeKind::Directory | ChangeKind::Dynamic);
-            is_in_file && change.hazard().is_some()
+            is_in_file && (change.hazard().is_some() || tightens_limit(change))
         });
         changes
     }

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use klamm_plan::limits::{applies, deletes_by_default, retention_keys};
 use klamm_plan::{Change, NodeProfile, Partition, View};
 use klamm_protocol::SmallString;
 
 use super::Policy;
-use super::settings::{Overrides, applies, harmful_changes, read_overrides, retention_keys};
+use super::settings::{Overrides, harmful_changes, read_overrides};
 use crate::leadership::read::retention::TopicConfigs;
 use crate::{Admin, BrokerId};
 
@@ -27,6 +28,8 @@ pub struct ShortRetention {
     /// A topic that inherits the default, or whose configs could not be read. It is `None` if the
     /// topics have not been examined.
     pub topic: Option<SmallString>,
+    /// See [`deletes_by_default`].
+    deletes_by_default: bool,
 }
 
 /// Returns the short retentions among the brokers of `view`, except those that `policy` accepts.
@@ -72,6 +75,7 @@ pub(crate) fn find_short_retentions(
                 change: change.clone(),
                 is_majority: 2 * own.len() > total,
                 topic: None,
+                deletes_by_default: deletes_by_default(&profiles[&broker]),
             }));
         }
     }
@@ -108,8 +112,10 @@ pub(crate) async fn retain_inherited(
 
     found.retain_mut(|short| {
         let key = &short.change.key;
-        let inherits =
-            |topic: &&SmallString| overrides.get(*topic).is_none_or(|own| applies(key, own));
+        let inherits = |topic: &&SmallString| {
+            let own = overrides.get(*topic);
+            own.is_none_or(|own| applies(key, own, short.deletes_by_default))
+        };
         short.topic = topics[&short.broker].iter().find(inherits).cloned();
         short.topic.is_some()
     });

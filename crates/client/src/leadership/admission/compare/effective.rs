@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::limits::{deletes_by_default, retention_keys};
 use klamm_plan::policy::Evidence;
 use klamm_plan::{NodeProfile, SettingSource, Unverified, View};
 use klamm_protocol::SmallString;
 use tokio::task::JoinSet;
 
-use super::settings::{Difference, Overrides, harmful_changes, object, retention_keys, unread};
+use super::settings::{Difference, Overrides, harmful_changes, object, unread};
 use super::{Finding, Pairs, Part, Policy};
 use crate::leadership::read::profile::client_for;
 use crate::leadership::read::retention::is_unavailable_topic;
@@ -77,6 +78,7 @@ pub(super) async fn compare(
                     broker,
                     leader,
                     change,
+                    deletes_by_default: deletes_by_default(own),
                     topics: [topic.clone()].into(),
                 };
                 object(&difference, &retentions[&broker].overrides, findings);

@@ -7,12 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_plan::limits::Limit::{Max, Min};
+use klamm_plan::limits::Scope::Coordinator;
+use klamm_plan::limits::{
+    applies, deletes_by_default, harm, is_retention, setting, topic_key, topic_keys,
+};
 use klamm_plan::policy::Evidence;
-use klamm_plan::{Change, ChangeKind, Expectations, Hazard, NodeProfile, Unverified, View};
+use klamm_plan::{Change, Expectations, NodeProfile, Unverified, View};
 use klamm_protocol::SmallString;
 
-use self::Limit::{Expiry, Max, Min, Retention};
-use self::Scope::{Coordinator, Topic};
 use super::{Finding, Pairs, Part, Policy, Role, brokers_of, effective};
 use crate::leadership::admission::sample::Replica;
 use crate::leadership::admission::terms::uses_zookeeper;
@@ -20,53 +23,6 @@ use crate::leadership::read::profile::read_profiles;
 use crate::leadership::read::retention::TopicConfigs;
 use crate::leadership::read::view::{MIN_ISR, caps_min_isr, forwarder};
 use crate::{Admin, BrokerId, ConfigResource, ConfigSource, DescribeConfigsOptions};
-
-const POLICY: &str = "cleanup.policy";
-const GROUPS: Scope = Coordinator("__consumer_offsets");
-const TRANSACTIONS: Scope = Coordinator("__transaction_state");
-
-/// The settings that every command compares.
-#[rustfmt::skip]
-const SETTINGS: [(&str, Limit, Scope); 16] = [
-    ("log.cleanup.policy",                      Retention, Topic(POLICY)),
-    ("log.retention.ms",                        Retention, Topic("retention.ms")),
-    ("log.retention.bytes",                     Retention, Topic("retention.bytes")),
-    (MIN_ISR,                                   Min, Topic(MIN_ISR)),
-    ("message.max.bytes",                       Max, Topic("max.message.bytes")),
-    ("max.decompressed.message.bytes",          Max, Topic("max.decompressed.message.bytes")),
-    ("log.message.timestamp.after.max.ms",      Max, Topic("message.timestamp.after.max.ms")),
-    ("log.message.timestamp.before.max.ms",     Max, Topic("message.timestamp.before.max.ms")),
-    ("log.message.timestamp.difference.max.ms", Max, Topic("message.timestamp.difference.max.ms")),
-    ("offsets.retention.minutes",               Expiry, GROUPS),
-    ("offset.metadata.max.bytes",               Max, GROUPS),
-    ("group.min.session.timeout.ms",            Min, GROUPS),
-    ("group.max.session.timeout.ms",            Max, GROUPS),
-    ("group.max.size",                          Max, GROUPS),
-    ("group.consumer.max.size",                 Max, GROUPS),
-    ("transaction.max.timeout.ms",              Max, TRANSACTIONS),
-];
-
-/// What a setting limits.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Limit {
-    /// The records that every replica keeps.
-    Retention,
-    /// The age at which a leader deletes records.
-    Expiry,
-    /// The largest value that a leader accepts.
-    Max,
-    /// The smallest value that a leader accepts.
-    Min,
-}
-
-/// The topics to which a setting applies.
-#[derive(Clone, Copy)]
-enum Scope {
-    /// Those that do not override it with this topic config.
-    Topic(&'static str),
-    /// This internal topic.
-    Coordinator(&'static str),
-}
 
 /// The configs that each topic sets itself. A topic that could not be read is missing.
 pub(super) type Overrides = BTreeMap<SmallString, BTreeMap<&'static str, String>>;
@@ -76,6 +32,8 @@ pub(super) struct Difference {
     pub(super) broker: BrokerId,
     pub(super) leader: BrokerId,
     pub(super) change: Change,
+    /// See [`deletes_by_default`].
+    pub(super) deletes_by_default: bool,
     /// The incoming topics that it affects, unless they set their own value.
     pub(super) topics: BTreeSet<SmallString>,
 }
@@ -129,6 +87,7 @@ pub(super) async fn compare(
                     broker,
                     leader,
                     change,
+                    deletes_by_default: deletes_by_default(own),
                     topics,
                 });
             }
@@ -185,7 +144,10 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
     };
 
     // A topic whose configs have not been read may use the broker's default.
-    let inherits = |topic: &&SmallString| overrides.get(*topic).is_none_or(|own| applies(key, own));
+    let inherits = |topic: &&SmallString| {
+        let own = overrides.get(*topic);
+        own.is_none_or(|own| applies(key, own, difference.deletes_by_default))
+    };
     let topics: Vec<_> = difference.topics.iter().filter(inherits).collect();
     let (Some(&topic), Some(harm)) = (topics.first(), harm(change)) else {
         return;
@@ -234,7 +196,6 @@ pub(super) fn object(difference: &Difference, overrides: &Overrides, findings: &
     findings.push(Finding::Setting {
         broker,
         key,
-        is_retention: is_retention(key),
         enables_compaction: change.enables_compaction(),
         harmed: new_pairs.collect(),
         detail,
@@ -249,30 +210,6 @@ fn is_accepted(change: &Change, accepted: &Expectations, leader: &NodeProfile) -
         single.covers_key(&change.key)
             && !(is_retention(&change.key) && single.are_proven_by(leader))
     })
-}
-
-/// Returns what a broker does to records if it differs from their leader by `change`. The defaults
-/// of two releases do not count, because they differ throughout an ordinary upgrade.
-fn harm(change: &Change) -> Option<&'static str> {
-    if !matches!(change.kind, ChangeKind::Setting | ChangeKind::Dynamic) {
-        return None;
-    }
-
-    let before = change.before.parse::<u64>().ok();
-    let after = change.after.parse::<u64>().ok();
-    match setting(&change.key)?.1 {
-        Retention => (change.hazard() == Some(Hazard::ShorterRetention)).then_some("delete"),
-        Expiry => (after? < before?).then_some("delete"),
-        Max => (after? < before?).then_some("reject"),
-        Min => (after? > before?).then_some("reject"),
-    }
-}
-
-/// Whether `change` relaxes a limit, so that the old value would reject what the new one accepts.
-pub(crate) fn relaxes_limit(change: &Change) -> bool {
-    let mut reversed = change.clone();
-    std::mem::swap(&mut reversed.before, &mut reversed.after);
-    harm(&reversed) == Some("reject")
 }
 
 /// Returns the topics that have too few replicas for the higher min ISR of `broker`. From
@@ -313,53 +250,9 @@ async fn unwritable_topics(
         .collect()
 }
 
-/// Whether the broker's `key` applies to a topic that sets the `own` configs.
-pub(super) fn applies(key: &str, own: &BTreeMap<&str, String>) -> bool {
-    let is_overridden = topic_key(key).is_some_and(|config| own.contains_key(config));
-
-    // Retention does not apply to a topic that is only compacted.
-    let is_only_compacted = own
-        .get(POLICY)
-        .is_some_and(|policy| !policy.contains("delete"));
-    let is_irrelevant = is_only_compacted && key.starts_with("log.retention.");
-
-    !is_overridden && !is_irrelevant
-}
-
-fn setting(key: &str) -> Option<(&'static str, Limit, Scope)> {
-    SETTINGS.into_iter().find(|&(name, ..)| name == key)
-}
-
-/// Whether a stricter value of `key` deletes records, instead of rejecting them.
-pub(crate) fn is_deleting(key: &str) -> bool {
-    matches!(setting(key), Some((_, Retention | Expiry, _)))
-}
-
-pub(crate) fn is_retention(key: &str) -> bool {
-    matches!(setting(key), Some((_, Retention, _)))
-}
-
-/// Iterates over the broker's key and the topic's key of each retention setting.
-pub(super) fn retention_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
-    SETTINGS
-        .into_iter()
-        .filter_map(|(key, limit, scope)| match (limit, scope) {
-            (Retention, Topic(topic_key)) => Some((key, topic_key)),
-            _ => None,
-        })
-}
-
-fn topic_key(key: &str) -> Option<&'static str> {
-    match setting(key)?.2 {
-        Topic(key) => Some(key),
-        Coordinator(_) => None,
-    }
-}
-
 pub(super) async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>) -> Overrides {
-    let keys = || SETTINGS.into_iter().filter_map(|(key, ..)| topic_key(key));
     let options = DescribeConfigsOptions {
-        keys: Some(keys().map(Into::into).collect()),
+        keys: Some(topic_keys().map(Into::into).collect()),
         ..Default::default()
     };
     let resources: Vec<_> = topics.into_iter().map(ConfigResource::topic).collect();
@@ -372,7 +265,7 @@ pub(super) async fn read_overrides(admin: &Admin, topics: BTreeSet<SmallString>)
         let Ok(configs) = configs else {
             continue;
         };
-        let own = keys().filter_map(|key| {
+        let own = topic_keys().filter_map(|key| {
             let entry = configs.get(key)?;
             let value = entry.value.as_deref()?.to_owned();
             (entry.source == ConfigSource::DynamicTopic).then_some((key, value))
@@ -387,40 +280,6 @@ mod tests {
     use klamm_plan::SettingSource;
 
     use super::*;
-
-    fn harm_of(source: SettingSource, key: &str, leader: &str, own: &str) -> Option<&'static str> {
-        let [leader, own] =
-            [leader, own].map(|value| NodeProfile::new([(source, key, Some(value))]));
-        own.changes_since(&leader).iter().find_map(harm)
-    }
-
-    #[test]
-    fn only_stricter_limits_do_harm() {
-        for (key, lenient, strict, expected) in [
-            ("log.retention.hours", "168", "1", Some("delete")),
-            ("log.retention.ms", "-1", "5", Some("delete")),
-            ("log.retention.bytes", "-1", "5", Some("delete")),
-            (
-                "log.cleanup.policy",
-                "delete",
-                "compact,delete",
-                Some("delete"),
-            ),
-            ("message.max.bytes", "2000", "1000", Some("reject")),
-            ("max.decompressed.message.bytes", "20", "10", Some("reject")),
-            (MIN_ISR, "1", "2", Some("reject")),
-            ("transaction.max.timeout.ms", "20", "10", Some("reject")),
-            ("group.min.session.timeout.ms", "10", "20", Some("reject")),
-            ("offsets.retention.minutes", "20", "10", Some("delete")),
-            ("num.io.threads", "16", "8", None),
-        ] {
-            for source in [SettingSource::File, SettingSource::Node] {
-                assert_eq!(harm_of(source, key, lenient, strict), expected, "{key}");
-                assert_eq!(harm_of(source, key, strict, lenient), None, "{key}");
-            }
-            assert_eq!(harm_of(SettingSource::Default, key, lenient, strict), None);
-        }
-    }
 
     #[test]
     fn expected_value_excuses_no_unrepaired_broker() {
@@ -437,15 +296,5 @@ mod tests {
             let found = is_accepted(&own.changes_since(&leader)[0], &accepted, &leader);
             assert_eq!(found, expected, "{expectation}");
         }
-    }
-
-    #[test]
-    fn topic_configs_take_precedence() {
-        let own = |key, value: &str| BTreeMap::from([(key, value.to_owned())]);
-        assert!(!applies("log.retention.ms", &own("retention.ms", "5")));
-        assert!(applies("log.retention.bytes", &own("retention.ms", "5")));
-        assert!(!applies("log.retention.ms", &own(POLICY, "compact")));
-        assert!(applies("log.retention.ms", &own(POLICY, "compact,delete")));
-        assert!(applies("message.max.bytes", &own(POLICY, "compact")));
     }
 }
