@@ -1,8 +1,8 @@
 //! Light traffic must fail no healthy broker, and hide no broker that rejects its producers.
 //!
-//! `cargo test --profile sim -p klamm-toolkit-sim --lib -- --ignored light_traffic` runs elections at
-//! each of nine rates, from a record every 5 s to one every 10 minutes on each partition. It does
-//! so for one partition, whose past decides, and for 1,000, among which one may look steady.
+//! The ignored tests run elections at each of nine rates, from a record every 5 s to one every 10
+//! minutes on each partition. They do so for one partition, whose past decides, and for 1,000, among
+//! which one may look steady.
 
 use std::thread;
 use std::time::Duration;
