@@ -427,9 +427,11 @@ fn explain_stuck(state: &ReassignmentState) -> Option<String> {
         WaitCause::UntestedSuccessor(_) => {
             format!("{cause}; repair the leader, or accept the new broker with --force-broker ID")
         }
-        WaitCause::UnknownSize(_) => format!(
-            "{cause}; repair the leader of that copy or klamm's connection to it, or accept the \
-             new broker with --force-broker ID"
+        WaitCause::UnknownSize { .. } => format!(
+            "{cause}; repair the leader of that copy or klamm's connection to it, or check the \
+             free space yourself and add --force-broker ID. For all partitions of the run, that \
+             flag also skips the broker's trial, and accepts its gaps, recorded compactions, \
+             failed trials and failed reads, which can lose records"
         ),
         _ => cause.to_string(),
     })

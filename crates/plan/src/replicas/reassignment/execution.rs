@@ -70,7 +70,12 @@ pub enum WaitCause {
     UntestedSuccessor(BrokerId),
     /// The copy cannot be checked against the free space of this broker until its size is known,
     /// and that of the running copies. A run that forces the broker does not wait.
-    UnknownSize(BrokerId),
+    UnknownSize {
+        /// The broker that is to receive the copy.
+        broker: BrokerId,
+        /// A running copy to the same volume whose size is unknown, if there is one.
+        running: Option<PartitionId>,
+    },
     /// A cause on which no decision depends.
     Other(String),
 }
@@ -90,7 +95,14 @@ impl fmt::Display for WaitCause {
             Self::UntestedSuccessor(id) => {
                 write!(f, "the leader is faulty, and broker {id} is untested")
             }
-            Self::UnknownSize(id) => write!(f, "a copy of unknown size could fill broker {id}"),
+            Self::UnknownSize { broker, running } => match running {
+                Some((name, index)) => write!(
+                    f,
+                    "the running copy of {name}-{index} has an unknown size, and could fill \
+                     broker {broker}"
+                ),
+                None => write!(f, "a copy of unknown size could fill broker {broker}"),
+            },
             Self::Other(text) => f.write_str(text),
         }
     }

@@ -10,7 +10,7 @@ use klamm_protocol::BrokerId;
 
 use super::dir_move::DirMove;
 use crate::replicas::placement::volumes_by_figures;
-use crate::{LogDir, LogSize, View, WaitCause};
+use crate::{LogDir, LogSize, PartitionId, View, WaitCause};
 
 /// The part of a volume that copies leave free, because the logs keep growing meanwhile.
 const HEADROOM_PERCENT: u64 = 5;
@@ -18,9 +18,10 @@ const MAX_HEADROOM_BYTES: u64 = 10 << 30;
 
 /// Whether a further copy leaves the headroom of a volume, from the best result to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fit {
+pub(super) enum Fit<'v> {
     Yes,
-    Unknown,
+    /// The size of the new copy is unknown, or that of this running one.
+    Unknown(Option<&'v PartitionId>),
     No,
 }
 
@@ -39,6 +40,8 @@ pub(super) struct Disk<'v> {
     own_incoming: u64,
     /// What its volume has yet to receive.
     incoming: LogSize,
+    /// A running copy whose unknown size is part of `incoming`.
+    unknown_copy: Option<&'v PartitionId>,
     /// Whether a lower bound of each size suffices.
     accepts_unknown_sizes: bool,
     /// The copies that are about to be created in it.
@@ -68,6 +71,7 @@ impl<'v> Room<'v> {
             neighbours: neighbours(index),
             own_incoming: 0,
             incoming: LogSize::Known(0),
+            unknown_copy: None,
             accepts_unknown_sizes: false,
             arrivals: 0,
         });
@@ -107,6 +111,22 @@ impl<'v> Room<'v> {
         }
     }
 
+    /// Like [`Self::charge`], for the running copy of partition `id`.
+    pub(super) fn charge_running(
+        &mut self,
+        id: &'v PartitionId,
+        path: Option<&str>,
+        size: LogSize,
+    ) {
+        self.charge(path, size);
+
+        for disk in &mut self.disks {
+            if !size.is_known() && path.is_none_or(|path| disk.shares_volume_with(path)) {
+                disk.unknown_copy = Some(id);
+            }
+        }
+    }
+
     pub(super) fn charge_move(&mut self, dir_move: &DirMove) {
         let remaining = LogSize::Known(dir_move.remaining_bytes());
         self.charge(Some(&dir_move.destination), remaining);
@@ -127,7 +147,7 @@ impl<'v> Room<'v> {
     }
 
     /// Whether a new replica fits into whichever directory the broker chooses.
-    pub(super) fn fit_anywhere(&self, size: LogSize) -> Fit {
+    pub(super) fn fit_anywhere(&self, size: LogSize) -> Fit<'v> {
         let fits = self.open().map(|disk| disk.fit(size));
         fits.max().unwrap_or(Fit::Yes)
     }
@@ -137,19 +157,19 @@ impl<'v> Room<'v> {
     }
 }
 
-impl Disk<'_> {
+impl<'v> Disk<'v> {
     pub(super) fn shares_volume_with(&self, path: &str) -> bool {
         self.neighbours.contains(&path)
     }
 
     /// Whether a further copy leaves the headroom. It need not if all copies take less than 1% of
     /// the free space, as on a large volume that others have nearly filled.
-    pub(super) fn fit(&self, size: LogSize) -> Fit {
+    pub(super) fn fit(&self, size: LogSize) -> Fit<'v> {
         self.fit_after_freeing(size, 0)
     }
 
     /// Like [`Self::fit`], once the volume has `freed` more bytes.
-    pub(super) fn fit_after_freeing(&self, size: LogSize, freed: u64) -> Fit {
+    pub(super) fn fit_after_freeing(&self, size: LogSize, freed: u64) -> Fit<'v> {
         let Some(free) = self.dir.usable_bytes else {
             return Fit::Yes;
         };
@@ -162,7 +182,7 @@ impl Disk<'_> {
         } else if needed.is_known() || self.accepts_unknown_sizes {
             Fit::Yes
         } else {
-            Fit::Unknown
+            Fit::Unknown(self.unknown_copy)
         }
     }
 
@@ -193,7 +213,7 @@ impl Disk<'_> {
     }
 }
 
-impl Fit {
+impl Fit<'_> {
     /// Fails unless the copy is known to fit on `broker`. `explain` says which directory is full.
     pub(super) fn require(
         self,
@@ -202,7 +222,10 @@ impl Fit {
     ) -> Result<(), WaitCause> {
         match self {
             Self::Yes => Ok(()),
-            Self::Unknown => Err(WaitCause::UnknownSize(broker)),
+            Self::Unknown(running) => Err(WaitCause::UnknownSize {
+                broker,
+                running: running.cloned(),
+            }),
             Self::No => Err(WaitCause::Other(explain())),
         }
     }

@@ -22,7 +22,15 @@ impl Run {
     }
 
     fn awaits_size(&self, index: i32) -> bool {
-        self.state(index) == ReassignmentState::Stuck(WaitCause::UnknownSize(RECEIVER))
+        self.awaits_size_of(index, None)
+    }
+
+    fn awaits_size_of(&self, index: i32, running: Option<i32>) -> bool {
+        let cause = WaitCause::UnknownSize {
+            broker: RECEIVER,
+            running: running.map(id),
+        };
+        self.state(index) == ReassignmentState::Stuck(cause)
     }
 
     fn time_out(&mut self, broker: i32) {
@@ -172,8 +180,11 @@ fn earlier_copy_of_unknown_size_holds_up_the_others_only_while_it_can_advance() 
         run.extend(1);
 
         assert_eq!(run.view.disk_space()[&RECEIVER].pending, LogSize::Unknown);
+        let unverified = run.schedule.unverified_disks(&run.view);
+        assert!(unverified[0].reason.contains("t-0"), "{unverified:?}");
+
         assert_eq!(run.start().len(), copies, "{status:?}");
-        assert_eq!(run.awaits_size(1), copies == 0);
+        assert_eq!(run.awaits_size_of(1, Some(0)), copies == 0);
     }
 }
 

@@ -109,7 +109,7 @@ impl ReassignmentSchedule {
                 Ok(dirs) => dirs,
                 Err((broker, cause)) => {
                     // A size may become known at any time, so the run does not give up on it.
-                    if !matches!(cause, WaitCause::UnknownSize(_)) {
+                    if !matches!(cause, WaitCause::UnknownSize { .. }) {
                         short_of_space.push((relocation.id.clone(), broker));
                     }
                     relocation.obstacle = Some(cause);

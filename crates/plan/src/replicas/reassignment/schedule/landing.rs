@@ -141,7 +141,7 @@ impl ReassignmentSchedule {
                 let landed = view.replica_dir(&replica).map(|dir| &dir.path);
                 let path = landed.or(self.landings.announced.get(&replica));
                 if let Some(room) = rooms.get_mut(&broker) {
-                    room.charge(path.map(String::as_str), size);
+                    room.charge_running(id, path.map(String::as_str), size);
                 }
             }
         }

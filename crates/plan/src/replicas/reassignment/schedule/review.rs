@@ -71,27 +71,35 @@ impl ReassignmentSchedule {
         &added - &self.trusted_leaders(view)
     }
 
-    /// Lists the brokers that are to receive a copy, if their space or its size is unknown.
+    /// Lists the brokers that are to receive a copy or a move, if their free space is unknown, or
+    /// the size of a waiting or running copy to them.
     pub fn unverified_disks(&self, view: &View) -> Vec<Unverified> {
-        let space = view.disk_space();
-        let unreported = || "it does not report its free space".to_owned();
-
-        let mut reasons = BTreeMap::new();
+        let mut copies = BTreeMap::<_, Vec<_>>::new();
         for relocation in self.in_stage(&Stage::Waiting) {
-            let (name, index) = &relocation.id;
-            for id in relocation.adding(view) {
-                if !space.contains_key(&id) {
-                    reasons.entry(id).or_insert_with(unreported);
-                } else if !view.partition_size(&relocation.id).is_known() {
-                    reasons.entry(id).or_insert_with(|| {
-                        format!("no in-sync replica of {name}-{index} has reported its size")
-                    });
-                }
+            for broker in relocation.adding(view) {
+                copies.entry(broker).or_default().push(&relocation.id);
             }
         }
         for dir_move in self.unfinished_dir_moves(view) {
-            if !space.contains_key(&dir_move.broker) {
-                reasons.entry(dir_move.broker).or_insert_with(unreported);
+            copies.entry(dir_move.broker).or_default();
+        }
+
+        // A copy that waits for a broken leader holds up no other, but resumes when that returns.
+        for (id, running) in &view.reassignments {
+            for &broker in &running.adding {
+                copies.entry(broker).and_modify(|ids| ids.push(id));
+            }
+        }
+
+        let space = view.disk_space();
+        let mut reasons = BTreeMap::new();
+        for (broker, ids) in copies {
+            let unknown = ids.iter().find(|id| !view.partition_size(id).is_known());
+            if !space.contains_key(&broker) {
+                reasons.insert(broker, "it does not report its free space".to_owned());
+            } else if let Some((name, index)) = unknown {
+                let reason = format!("no in-sync replica of {name}-{index} has reported its size");
+                reasons.insert(broker, reason);
             }
         }
 
