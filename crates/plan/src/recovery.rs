@@ -176,9 +176,9 @@ pub enum RecoveryObstacle {
     /// This broker may have the best log, and can be read once it is unfenced.
     #[error("broker {0} is starting, and may have the best log")]
     Starting(BrokerId),
-    /// The read of the quorum keeps failing, so this fenced broker is not known to be down.
-    #[error("broker {0} may be starting, and DescribeQuorum has failed")]
-    MayBeStarting(BrokerId),
+    /// The read of the quorum keeps failing, so these fenced brokers are not known to be down.
+    #[error("{} may be starting, and DescribeQuorum has failed", name_brokers(.0))]
+    MayBeStarting(Vec<BrokerId>),
     /// This broker [may acknowledge](RecoveryReplica::may_acknowledge) writes.
     #[error("broker {0} may still acknowledge writes, which the election would discard")]
     UnverifiedStop(BrokerId),
@@ -452,12 +452,17 @@ impl RecoveryPlan {
             return Ok(());
         }
 
-        let unconfirmed = self.replicas.iter().find(|replica| {
-            replica.state == ReplicaState::BrokerDown && !options.stopped.contains(&replica.broker)
-        });
-        match unconfirmed {
-            Some(replica) => Err(RecoveryObstacle::MayBeStarting(replica.broker)),
-            None => Ok(()),
+        let unconfirmed: Vec<_> = self
+            .replicas
+            .iter()
+            .filter(|replica| replica.state == ReplicaState::BrokerDown)
+            .map(|replica| replica.broker)
+            .filter(|broker| !options.stopped.contains(broker))
+            .collect();
+        if unconfirmed.is_empty() {
+            Ok(())
+        } else {
+            Err(RecoveryObstacle::MayBeStarting(unconfirmed))
         }
     }
 
@@ -521,4 +526,10 @@ impl RecoveryObstacle {
             Self::ShuttingDown(_) => "shutting_down",
         }
     }
+}
+
+fn name_brokers(ids: &[BrokerId]) -> String {
+    let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    format!("{noun} {}", ids.join(","))
 }

@@ -482,3 +482,21 @@ fn online_clean_candidate_refuses_both_elections_unless_forced() {
         assert_eq!(case.election().unwrap().0, 3);
     }
 }
+
+#[test]
+fn refusal_names_every_broker_that_may_be_starting() {
+    let mut case = Case::new();
+    case.cluster.brokers.remove(&BrokerId(2));
+    case.logs.remove(&BrokerId(2));
+    let mut view = View::new(case.cluster.clone());
+    view.may_miss_starting = true;
+
+    let partition = case.cluster.partition("t", 0).unwrap();
+    let mut options = RecoveryOptions::default();
+    let refusal = plan_recovery(&view, partition, &case.logs, &options, None).election;
+    assert_eq!(refusal, Err(RecoveryObstacle::MayBeStarting(ids(&[1, 2]))));
+
+    options.stopped = ids(&[1, 2]);
+    let plan = plan_recovery(&view, partition, &case.logs, &options, None);
+    assert_eq!(plan.election.unwrap().leader, BrokerId(3));
+}

@@ -372,8 +372,8 @@ fn advice(obstacle: &RecoveryObstacle, replicas: &[RecoveryReplica]) -> &'static
         }
         RecoveryObstacle::MayBeStarting(_) => {
             "check the controllers with 'klamm check', and repeat this command. To give up the \
-             records of that broker instead, make sure that it has stopped, and confirm that with \
-             --force-broker"
+             records of each named broker instead, make sure that it has stopped, and confirm that \
+             with --force-broker"
         }
         RecoveryObstacle::Unreadable { .. } if cause == Some(UnreadCause::Throttled) => {
             "raise this user's quota with kafka-configs.sh, run as another user, or repeat this \

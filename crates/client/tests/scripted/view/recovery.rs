@@ -607,7 +607,7 @@ fn fail_quorum_reads(cluster: &Cluster, failing: &[usize], error: Option<ErrorCo
 #[tokio::test(start_paused = true)]
 async fn failed_quorum_read_refuses_a_recovery_beside_a_fenced_replica() {
     let fenced = BrokerId(2);
-    let refused = RecoveryOutcome::Skipped(RecoveryObstacle::MayBeStarting(fenced));
+    let refused = RecoveryOutcome::Skipped(RecoveryObstacle::MayBeStarting(vec![fenced]));
     let recovered = RecoveryOutcome::Recovered(BrokerId(1));
     let failed = Some(ErrorCode::UNKNOWN_SERVER_ERROR);
     let denied = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
