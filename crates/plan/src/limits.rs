@@ -105,7 +105,7 @@ pub fn is_retention(key: &str) -> bool {
 /// Whether the default cleanup policy of `broker` deletes old segments. Kafka's default does.
 pub fn deletes_by_default(broker: &NodeProfile) -> bool {
     let policy = broker.value(DEFAULT_POLICY);
-    policy.is_none_or(|policy| policy.is_empty() || policy.contains("delete"))
+    policy.is_none_or(|policy| policy.contains("delete"))
 }
 
 /// Whether a broker's `key` applies to a topic that sets the `own` configs. If the topic sets no
@@ -154,6 +154,20 @@ mod tests {
         let [leader, own] =
             [leader, own].map(|value| NodeProfile::new([(source, key, Some(value))]));
         own.changes_since(&leader).iter().find_map(harm)
+    }
+
+    #[test]
+    fn only_a_missing_default_policy_counts_as_delete() {
+        assert!(deletes_by_default(&NodeProfile::default()));
+
+        for (policy, deletes) in [("", false), ("compact", false), ("compact,delete", true)] {
+            let entry = (SettingSource::File, DEFAULT_POLICY, Some(policy));
+            assert_eq!(
+                deletes_by_default(&NodeProfile::new([entry])),
+                deletes,
+                "{policy}"
+            );
+        }
     }
 
     #[test]
