@@ -20,6 +20,9 @@ use crate::leadership::clock::ClusterClock;
 /// Half of the time for which a covered record stays covered, so that it cannot expire meanwhile.
 const MAX_AGE: Duration = Duration::from_secs(300);
 
+/// A larger difference shows that a result was found by another clock, such as that of this host.
+const MAX_CLOCK_DIFFERENCE: Duration = Duration::from_secs(60);
+
 /// How long a request should take.
 const REQUEST_TIME: Duration = Duration::from_secs(1);
 
@@ -49,13 +52,20 @@ struct Stored {
     covered: FirstCovered,
     /// The replica for which the log was searched.
     replica: LateReplica,
-    searched_at: Instant,
+    searched_at: SearchTime,
 }
 
 /// A search that has begun.
 struct Running {
     search: RecordSearch,
-    began_at: Instant,
+    began_at: SearchTime,
+}
+
+/// When a search began, by the monotonic clock and by the clock that measures the records' ages.
+#[derive(Clone, Copy)]
+struct SearchTime {
+    instant: Instant,
+    cluster_ms: i64,
 }
 
 /// Counts replicas as waiting, until they are done or their comparison is cancelled.
@@ -88,7 +98,7 @@ impl Lookups {
         let mut queue = self.queue(logs.broker()).lock_owned().await;
         queue
             .results
-            .retain(|_, stored| stored.searched_at.elapsed() < MAX_AGE);
+            .retain(|_, stored| stored.searched_at.is_current(clock));
 
         let mut unknown = Vec::new();
         for (name, replica) in replicas {
@@ -212,10 +222,25 @@ impl Stored {
 
 impl Running {
     fn new(replica: &LateReplica, clock: &ClusterClock) -> Self {
+        let began_at = SearchTime {
+            instant: Instant::now(),
+            cluster_ms: clock.now_ms(),
+        };
         Self {
-            search: RecordSearch::new(replica.limits, replica.missing.start, clock.now_ms()),
-            began_at: Instant::now(),
+            search: RecordSearch::new(replica.limits, replica.missing.start, began_at.cluster_ms),
+            began_at,
         }
+    }
+}
+
+impl SearchTime {
+    /// Whether the search is recent, and `clock` has run steadily since.
+    fn is_current(self, clock: &ClusterClock) -> bool {
+        let age = self.instant.elapsed();
+        let counted_ms = i128::from(clock.now_ms()) - i128::from(self.cluster_ms);
+        let difference_ms = counted_ms.abs_diff(age.as_millis().cast_signed());
+
+        age < MAX_AGE && difference_ms <= MAX_CLOCK_DIFFERENCE.as_millis()
     }
 }
 

@@ -232,3 +232,22 @@ async fn slow_lookups_do_not_prolong_an_outage() {
     assert_eq!(plan.unwrap().moves().len(), 100);
     assert!(site.lookups() > 0 && started.elapsed() < 5 * SECOND);
 }
+
+#[tokio::test(start_paused = true)]
+async fn result_is_not_reused_once_the_clock_has_changed() {
+    let site = Site::new(1, Duration::ZERO).await;
+    for server in &site.cluster.brokers {
+        server.on(|_, _: DescribeQuorumRequest| {
+            Reply::Answer(DescribeQuorumResponse {
+                error_code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0,
+                ..Default::default()
+            })
+        });
+    }
+    assert_eq!(site.list().await.gaps, []);
+
+    // The controller's clock is behind that of this host, so it covers an earlier record.
+    set_quorum(&site.cluster, &[]);
+    site.leader().first_covered = 2;
+    assert_eq!(names(&site.list().await.gaps), ["t-0"]);
+}
