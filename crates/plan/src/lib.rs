@@ -81,7 +81,8 @@ pub use view::cluster::has_internal_prefix;
 pub use view::cluster::{Cluster, Partition, Topic};
 pub use view::eligibility::Leadership;
 pub use view::gap::{
-    FirstCovered, Gap, LogLimits, LookupLimit, RecordSearch, TimedOffset, UntimedReplica,
+    FirstCovered, Gap, LogLimits, LookupLimit, RecordSearch, TimedOffset, UnjudgedCause,
+    UnjudgedReplica,
 };
 pub use view::merge::{Difference, Snapshots};
 pub use view::replication::StalledLink;

@@ -67,7 +67,7 @@ pub(crate) fn untimed_log(fixture: &mut Fixture) {
 
     let operator = Operator::new(cluster);
     let listed = operator.run("klamm check --gaps --output plain", 0);
-    let row = "broker=2 topic=untimed partition=0 timestamps=none";
+    let row = "broker=2 topic=untimed partition=0 unjudged=no_timestamps";
     assert!(listed.contains(row), "{listed}");
 
     for output in operator.check_and_elect() {

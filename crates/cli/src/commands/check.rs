@@ -82,7 +82,7 @@ pub(crate) struct CheckArgs {
     ///
     /// Such a replica has deleted records that its retention covers, and its election would delete
     /// them on all replicas. Fails if there are any, or if a replica cannot be compared. A
-    /// replica without timestamps is only listed. See docs/guides/refused-broker.md.
+    /// replica that klamm cannot judge is only listed. See docs/guides/refused-broker.md.
     #[arg(long, value_name = "BROKER", num_args = 0.., value_delimiter = ',', value_parser = node_id)]
     #[arg(conflicts_with_all = ["stop", "ready", "no_topic_configs", "wait", "settle"])]
     gaps: Option<Vec<BrokerId>>,

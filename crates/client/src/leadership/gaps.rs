@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::policy::Rules;
-use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, UntimedReplica, Unverified, View};
+use klamm_plan::{BrokerStatus, Gap, Partition, Refusals, UnjudgedReplica, Unverified, View};
 
 use super::admission::followers::{compare_followers, followers};
 use super::admission::logs::{followed, read_gaps, reference, unverified};
@@ -18,8 +18,8 @@ use crate::{Admin, BrokerId};
 pub struct GapList {
     /// The gaps, sorted by broker and partition.
     pub gaps: Vec<Gap>,
-    /// The replicas whose gaps no lookup could show, in the same order. Healthy ones are among them.
-    pub untimed: Vec<UntimedReplica>,
+    /// The replicas that may be healthy or have a gap, in the same order.
+    pub unjudged: Vec<UnjudgedReplica>,
     /// Why further replicas may be incomplete.
     pub unverified: Vec<Unverified>,
 }
@@ -97,7 +97,7 @@ pub async fn list_gaps(
         let missing = unverified(broker, &report).map(|(_, item)| item);
         list.unverified.extend(missing);
         list.gaps.extend(report.gaps);
-        list.untimed.extend(report.untimed);
+        list.unjudged.extend(report.unjudged);
     }
     list
 }

@@ -8,7 +8,7 @@ use klamm_protocol::{BrokerId, SmallString};
 use super::AdmissionStep;
 use crate::limits::is_retention;
 use crate::policy::{Evidence, Overrides, Rules};
-use crate::{Expectation, Gap, PartitionId, Refusal, UntimedReplica, Unverified};
+use crate::{Expectation, Gap, PartitionId, Refusal, UnjudgedReplica, Unverified};
 
 /// One result of comparing a broker with the present leaders.
 #[derive(Clone, Debug)]
@@ -42,12 +42,12 @@ pub enum Finding {
         /// Its gaps, sorted by partition.
         gaps: Vec<Gap>,
     },
-    /// Some of those partitions may have a gap, which no lookup can show. This refuses nothing.
-    Untimed {
+    /// Some of those partitions may have a gap, which no request can show. This refuses nothing.
+    Unjudged {
         /// The compared broker.
         broker: BrokerId,
-        /// Its replicas whose deleted records have no timestamps.
-        replicas: Vec<UntimedReplica>,
+        /// Its replicas in those partitions, sorted by partition.
+        replicas: Vec<UnjudgedReplica>,
     },
     /// An earlier command has drained the broker after a failed trial.
     EarlierTrial {
@@ -104,7 +104,7 @@ impl Finding {
             Self::Compacted { .. } => Some(Evidence::RecordedCompaction),
             Self::EarlierTrial { .. } => Some(Evidence::FailedTrial),
             Self::Unverified { evidence, .. } => Some(*evidence),
-            Self::Untimed { .. } | Self::Inconclusive(_) => None,
+            Self::Unjudged { .. } | Self::Inconclusive(_) => None,
         }
     }
 
@@ -123,7 +123,7 @@ impl Finding {
             Self::Compacted { .. } => refusal.may_be_compacted = true,
             Self::EarlierTrial { .. } => refusal.failed_trial = true,
             Self::Listener { .. }
-            | Self::Untimed { .. }
+            | Self::Unjudged { .. }
             | Self::Unverified { .. }
             | Self::Inconclusive(_) => {}
         }
@@ -159,7 +159,7 @@ impl Finding {
             Self::Listener { .. } => Some(AdmissionStep::Listeners),
             Self::Gaps { .. } | Self::Compacted { .. } => Some(AdmissionStep::Logs),
             Self::EarlierTrial { .. } => Some(AdmissionStep::EarlierTrial),
-            Self::Untimed { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
+            Self::Unjudged { .. } | Self::Unverified { .. } | Self::Inconclusive(_) => None,
         }
     }
 
@@ -206,8 +206,8 @@ impl fmt::Display for Finding {
         match self {
             Self::Setting { detail, .. } | Self::Listener { detail, .. } => f.write_str(detail),
             Self::Gaps { gaps, .. } => f.write_str(&Gap::describe(gaps)),
-            Self::Untimed { broker, replicas } => {
-                let item = UntimedReplica::describe(*broker, replicas);
+            Self::Unjudged { broker, replicas } => {
+                let item = UnjudgedReplica::describe(*broker, replicas);
                 write!(f, "not verified: {item}")
             }
             Self::EarlierTrial { broker } => write!(

@@ -14,7 +14,7 @@ use std::time::Duration;
 use klamm_protocol::BrokerId;
 
 pub use self::search::{FirstCovered, LookupLimit, RecordSearch};
-use crate::PartitionId;
+use crate::{LogSize, PartitionId};
 
 /// Twice the default interval of Kafka's retention checks. This also absorbs the differences between
 /// the clocks of the controller and the brokers.
@@ -37,18 +37,31 @@ pub struct Gap {
     pub ends_in: Option<Duration>,
     /// Whether Kafka accepts DeleteRecords for the partition, which would end the gap.
     pub is_deletable: bool,
+    /// Whether this gap shows that a size limit does not explain its broker's other later starts.
+    /// It does unless its own log [can shrink](LogLimits::can_shrink).
+    pub confirms_others: bool,
 }
 
-/// A follower that starts later than its leader, whose records have no timestamps. Kafka expires such
-/// records by the times of their files, which no request shows. The follower may therefore be healthy,
-/// or have a [`Gap`].
+/// A follower that starts later than its leader, and that may be healthy or have a [`Gap`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-pub struct UntimedReplica {
+pub struct UnjudgedReplica {
     /// The follower.
     pub broker: BrokerId,
     /// The partition.
     pub partition: PartitionId,
+    /// Why the comparison cannot tell.
+    pub cause: UnjudgedCause,
+}
+
+/// Why a replica is [unjudged](UnjudgedReplica).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum UnjudgedCause {
+    /// Kafka expires records without timestamps by the times of their files, which no request shows.
+    NoTimestamps,
+    /// The log is below its size limit, but [may have been full](LogLimits::may_have_been_full).
+    SizeLimit,
 }
 
 /// The result of a lookup by timestamp.
@@ -129,22 +142,29 @@ impl LogLimits {
         self.compacts
     }
 
+    /// Whether the leader uploads segments. A broker reports only the size of its local ones.
+    pub fn uploads(&self) -> bool {
+        self.tiering == Tiering::Copying
+    }
+
+    /// Whether compaction can shrink a log to any size after a deletion by size.
+    pub fn can_shrink(&self) -> bool {
+        self.compacts && self.has_size_limit()
+    }
+
     /// Whether a healthy replica may have deleted by size, although it is not [full](Self::is_full).
-    /// What looks like a gap is then one only if the broker has a gap in another topic. `bytes` is
-    /// the size of the larger of the two replicas.
-    pub fn may_have_been_full(&self, bytes: i64) -> bool {
+    /// What looks like a gap is then one only if another gap [confirms](Gap::confirms_others) it.
+    /// `size` is that of the larger of the two replicas, including its remote segments.
+    pub fn may_have_been_full(&self, size: LogSize) -> bool {
         let Some(limit) = self.retention_bytes else {
             return false;
         };
 
-        // The limit includes the remote segments, whose size no request shows. A former leader may
-        // have deleted some of them just before its successor was elected.
-        if self.tiering == Tiering::Copying {
-            return true;
-        }
+        // A former leader may have deleted remote segments just before its successor was elected.
+        let can_seem_smaller = self.can_shrink() || self.uploads();
+        let is_far_below = size.is_known() && size.lower_bound() < limit.unsigned_abs() / 4;
 
-        // Compaction can shrink a log after the deletion.
-        self.compacts && bytes >= limit / 4
+        can_seem_smaller && !is_far_below
     }
 
     /// Whether the cleanup policy allows DeleteRecords.
@@ -200,7 +220,7 @@ impl LogLimits {
 impl Gap {
     /// Returns the gap of a follower whose log begins at `start`, if it has one. `covered` is the
     /// leader's first record [that the follower's limits cover](LogLimits::first_covered). The
-    /// caller sets [`Self::ends_in`] and [`Self::is_deletable`].
+    /// caller sets [`Self::ends_in`], [`Self::is_deletable`] and [`Self::confirms_others`].
     pub fn find(
         broker: BrokerId,
         partition: PartitionId,
@@ -219,14 +239,19 @@ impl Gap {
             age,
             ends_in: None,
             is_deletable: false,
+            confirms_others: false,
         })
     }
 }
 
-impl UntimedReplica {
+impl UnjudgedReplica {
     /// Returns the replica of `partition` on `broker`.
-    pub fn new(broker: BrokerId, partition: PartitionId) -> Self {
-        Self { broker, partition }
+    pub fn new(broker: BrokerId, partition: PartitionId, cause: UnjudgedCause) -> Self {
+        Self {
+            broker,
+            partition,
+            cause,
+        }
     }
 }
 

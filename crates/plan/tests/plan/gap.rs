@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use klamm_plan::policy::Evidence;
 use klamm_plan::{
-    BalanceOptions, BrokerId, Cluster, Gap, LogLimits, LookupLimit, Plan, RecordSearch, TimedOffset,
+    BalanceOptions, BrokerId, Cluster, Gap, LogLimits, LogSize, LookupLimit, Plan, RecordSearch,
+    TimedOffset,
 };
 
 use crate::{cluster, ids};
@@ -109,14 +110,21 @@ fn size_limit_explains_only_a_full_log() {
 }
 
 #[test]
-fn local_size_shows_nothing_while_a_tiered_topic_uploads() {
-    for (own, may_have_been_full) in [
-        ("retention.bytes=500", true),
-        ("retention.bytes=500 remote.log.copy.disable=true", false),
-        ("retention.bytes=-1", false),
+fn tiered_log_may_have_been_full_only_while_it_uploads_and_is_not_known_to_be_small() {
+    for (own, size, expected) in [
+        ("retention.bytes=500", LogSize::Unknown, true),
+        ("retention.bytes=500", LogSize::AtLeast(1), true),
+        ("retention.bytes=500", LogSize::Known(125), true),
+        ("retention.bytes=500", LogSize::Known(124), false),
+        (
+            "retention.bytes=500 remote.log.copy.disable=true",
+            LogSize::Unknown,
+            false,
+        ),
+        ("retention.bytes=-1", LogSize::Unknown, false),
     ] {
         let limits = limits(&format!("remote.storage.enable=true {own}"));
-        assert_eq!(limits.may_have_been_full(0), may_have_been_full, "{own}");
+        assert_eq!(limits.may_have_been_full(size), expected, "{own} {size:?}");
     }
 }
 
@@ -148,15 +156,19 @@ fn only_a_compacted_log_shrinks_below_its_size_limit() {
         ("cleanup.policy=compact retention.bytes=500", false),
         ("cleanup.policy=compact,delete retention.bytes=500", true),
     ] {
-        assert_eq!(limits(own).may_have_been_full(400), may_shrink, "{own}");
+        assert_eq!(
+            limits(own).may_have_been_full(LogSize::Known(400)),
+            may_shrink,
+            "{own}"
+        );
     }
 }
 
 #[test]
 fn size_limit_excuses_only_a_log_that_is_near_it() {
     let limits = limits("cleanup.policy=compact,delete retention.bytes=4000 segment.bytes=1000");
-    assert!(!limits.may_have_been_full(999));
-    assert!(limits.may_have_been_full(1000));
+    assert!(!limits.may_have_been_full(LogSize::Known(999)));
+    assert!(limits.may_have_been_full(LogSize::Known(1000)));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use klamm_client::BrokerId;
 use klamm_client::leadership::{GapList, ViewOptions, list_gaps, read_view};
-use klamm_plan::{Gap, PartitionId, UntimedReplica, View};
+use klamm_plan::{Gap, PartitionId, UnjudgedReplica, View};
 use serde::Serialize;
 
 use super::{CheckArgs, Format};
@@ -24,16 +24,15 @@ use crate::ui::unverified;
 const NO_GAP: &str =
     "no log start shows a gap; records that a compaction has removed are not compared";
 
-const UNTIMED: &str = "the replicas without timestamps start later than their leaders, and klamm \
-                       cannot tell whether the missing records had expired. Healthy replicas \
-                       start later too. Copy them again only if their broker has had a shorter \
-                       retention";
+const UNJUDGED: &str = "the unjudged replicas start later than their leaders, and klamm cannot tell \
+                        whether their retention explains that. Healthy replicas start later too. \
+                        Copy them again only if their broker has had a shorter retention";
 
 #[derive(Serialize)]
 struct Report<'a> {
     ok: bool,
     gaps: Vec<Row<'a>>,
-    without_timestamps: Vec<UntimedRow<'a>>,
+    unjudged: Vec<UnjudgedRow<'a>>,
     unverified: Vec<String>,
 }
 
@@ -52,11 +51,12 @@ struct Row<'a> {
 }
 
 #[derive(Serialize)]
-struct UntimedRow<'a> {
+struct UnjudgedRow<'a> {
     broker: i32,
     topic: &'a str,
     partition: i32,
     directory: String,
+    cause: &'static str,
 }
 
 pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Result<Exit, Problem> {
@@ -73,12 +73,12 @@ pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Resul
         result.map_err(|by| Problem::interrupted(by, "the check has not passed"))?
     })?;
 
-    let untimed = list.untimed.iter();
+    let unjudged = list.unjudged.iter();
     let report = Report {
         ok: list.gaps.is_empty() && list.unverified.is_empty(),
         gaps: list.gaps.iter().map(|gap| Row::new(gap, &view)).collect(),
-        without_timestamps: untimed
-            .map(|replica| UntimedRow::new(replica, &view))
+        unjudged: unjudged
+            .map(|replica| UnjudgedRow::new(replica, &view))
             .collect(),
         unverified: list.unverified.iter().map(ToString::to_string).collect(),
     };
@@ -90,8 +90,8 @@ pub(super) fn run(args: &CheckArgs, brokers: &[BrokerId], out: &Output) -> Resul
     unverified::warn(&list.unverified, out);
     show(&text, out)?;
 
-    if !list.untimed.is_empty() {
-        out.note(UNTIMED);
+    if !list.unjudged.is_empty() {
+        out.note(UNJUDGED);
     }
     if !list.gaps.is_empty() {
         out.talk(
@@ -152,8 +152,8 @@ async fn read(
 impl Report<'_> {
     fn plain(&self) -> String {
         let gaps = self.gaps.iter().map(Row::plain);
-        let untimed = self.without_timestamps.iter().map(UntimedRow::plain);
-        gaps.chain(untimed).collect()
+        let unjudged = self.unjudged.iter().map(UnjudgedRow::plain);
+        gaps.chain(unjudged).collect()
     }
 
     fn table(&self, look: Look) -> String {
@@ -161,8 +161,8 @@ impl Report<'_> {
         if !self.gaps.is_empty() {
             sections.push(self.table_of_gaps().render(look));
         }
-        if !self.without_timestamps.is_empty() {
-            sections.push(self.table_of_untimed().render(look));
+        if !self.unjudged.is_empty() {
+            sections.push(self.table_of_unjudged().render(look));
         }
 
         let style = if self.ok { Style::Good } else { Style::Bad };
@@ -179,9 +179,8 @@ impl Report<'_> {
         if !self.unverified.is_empty() {
             result += " found; others are not verified";
         }
-        if let count @ 1.. = self.without_timestamps.len() {
-            let replicas = plural(count, "replica");
-            result += &format!("; klamm cannot judge {replicas} without timestamps");
+        if let count @ 1.. = self.unjudged.len() {
+            result += &format!("; klamm cannot judge {}", plural(count, "replica"));
         }
         result
     }
@@ -210,14 +209,19 @@ impl Report<'_> {
         table
     }
 
-    fn table_of_untimed(&self) -> Table {
+    fn table_of_unjudged(&self) -> Table {
         let mut table = Table::new(&[
             ("BROKER", Align::Right),
-            ("DIRECTORY WITHOUT TIMESTAMPS", Align::Left),
+            ("UNJUDGED", Align::Left),
+            ("DIRECTORY", Align::Left),
         ]);
-        for row in &self.without_timestamps {
+        for row in &self.unjudged {
             let directory = row.directory.as_str();
-            table.row(vec![row.broker.to_string().into(), directory.into()]);
+            table.row(vec![
+                row.broker.to_string().into(),
+                row.cause.into(),
+                directory.into(),
+            ]);
         }
         table
     }
@@ -251,23 +255,25 @@ impl<'a> Row<'a> {
     }
 }
 
-impl<'a> UntimedRow<'a> {
-    fn new(replica: &'a UntimedReplica, view: &View) -> Self {
+impl<'a> UnjudgedRow<'a> {
+    fn new(replica: &'a UnjudgedReplica, view: &View) -> Self {
         Self {
             broker: replica.broker.0,
             topic: &replica.partition.0,
             partition: replica.partition.1,
             directory: directory(view, replica.broker, &replica.partition),
+            cause: replica.cause.name(),
         }
     }
 
     /// This line has no offsets, so that a script which gives up the records of gaps deletes none.
     fn plain(&self) -> String {
         format!(
-            "broker={} topic={} partition={} timestamps=none directory={}\n",
+            "broker={} topic={} partition={} unjudged={} directory={}\n",
             self.broker,
             word(self.topic),
             self.partition,
+            self.cause,
             word(&self.directory),
         )
     }

@@ -300,6 +300,9 @@ async fn confirm<'a>(
     for warning in reassigner.warnings() {
         out.warn(warning);
     }
+    for admission in reassigner.admissions() {
+        unverified::note(admission.note().as_slice(), out);
+    }
     warn_of_deleted(&reassigner.report(), &ReassignReport::default(), out);
     let plan = reassigner.plan();
     let only_continues =

@@ -7,7 +7,7 @@ use klamm_client::leadership::{
     Admission, AdmissionResult, AdmissionStep, Deferral, Event, Execution,
 };
 use klamm_client::{Admin, BrokerId};
-use klamm_plan::{Cluster, Gap, UntimedReplica, View};
+use klamm_plan::{Cluster, Gap, UnjudgedReplica, View};
 use serde::Serialize;
 use tokio::sync::watch;
 
@@ -38,7 +38,7 @@ pub(crate) struct AdmissionRow {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     incomplete_replicas: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    without_timestamps: Vec<String>,
+    unjudged_replicas: Vec<String>,
 }
 
 impl From<&Admission> for AdmissionRow {
@@ -59,7 +59,11 @@ impl From<&Admission> for AdmissionRow {
             warnings: admission.warnings.clone(),
             may_lose_records: admission.accepts_loss && admission.is_admitted(),
             incomplete_replicas: incomplete.into_iter().collect(),
-            without_timestamps: admission.untimed.iter().map(UntimedReplica::name).collect(),
+            unjudged_replicas: admission
+                .unjudged
+                .iter()
+                .map(UnjudgedReplica::name)
+                .collect(),
         }
     }
 }

@@ -265,8 +265,8 @@ impl Comparison {
             match finding {
                 Finding::Setting { key, .. } => settings.push(*key),
                 Finding::Unverified { item, .. } => admission.unverified.push(item.clone()),
-                Finding::Untimed { replicas, .. } => {
-                    admission.untimed.clone_from(replicas);
+                Finding::Unjudged { replicas, .. } => {
+                    admission.unjudged.clone_from(replicas);
                     continue;
                 }
                 _ => {}
@@ -381,7 +381,7 @@ impl Comparison {
             Finding::Setting { broker, .. }
             | Finding::Listener { broker, .. }
             | Finding::Gaps { broker, .. }
-            | Finding::Untimed { broker, .. }
+            | Finding::Unjudged { broker, .. }
             | Finding::EarlierTrial { broker }
             | Finding::Compacted { broker, .. } => *broker == id,
             Finding::Unverified { part, item, .. } => match part {

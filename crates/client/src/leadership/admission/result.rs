@@ -5,7 +5,7 @@ use std::fmt;
 use klamm_plan::admission::AdmissionStep;
 use klamm_plan::limits::{is_deleting, is_retention};
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Gap, Ground, Obstacle, Refusal, Unfit, UntimedReplica, Unverified, View};
+use klamm_plan::{Gap, Ground, Obstacle, Refusal, Unfit, UnjudgedReplica, Unverified, View};
 
 use super::find;
 use crate::leadership::DrainFile;
@@ -40,8 +40,8 @@ pub struct Admission {
     /// The gaps that keep the broker from leading their partitions, sorted by partition. It can
     /// still be admitted to the others.
     pub gaps: Vec<Gap>,
-    /// The compared replicas whose gaps no lookup could show, sorted by partition. They may lead.
-    pub untimed: Vec<UntimedReplica>,
+    /// The compared replicas that may be healthy or have a gap, sorted by partition. They may lead.
+    pub unjudged: Vec<UnjudgedReplica>,
     /// The replicas that a refused broker must copy again, because of a recorded compaction.
     pub compacted: Vec<TopicPartition>,
     /// Whether the broker lacks records and may lead anyway, because it is forced or replaces a
@@ -111,7 +111,7 @@ impl Admission {
             overrides: None,
             has_accepted_records: false,
             gaps: Vec::new(),
-            untimed: Vec::new(),
+            unjudged: Vec::new(),
             compacted: Vec::new(),
             accepts_loss: false,
             deferral: None,
@@ -169,9 +169,9 @@ impl Admission {
         known.gaps.append(&mut other.gaps);
         known.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
         known.gaps.dedup_by(|a, b| a.partition == b.partition);
-        known.untimed.append(&mut other.untimed);
-        known.untimed.sort();
-        known.untimed.dedup();
+        known.unjudged.append(&mut other.unjudged);
+        known.unjudged.sort();
+        known.unjudged.dedup();
         other
             .warnings
             .retain(|warning| !known.warnings.contains(warning));
@@ -243,10 +243,10 @@ impl Admission {
         }
     }
 
-    /// Names the [untimed](Self::untimed) replicas, if there are any. A note fails no command.
+    /// Names the [unjudged](Self::unjudged) replicas, if there are any. A note fails no command.
     pub fn note(&self) -> Option<Unverified> {
-        let has_untimed = !self.untimed.is_empty();
-        has_untimed.then(|| UntimedReplica::describe(self.broker, &self.untimed))
+        let has_unjudged = !self.unjudged.is_empty();
+        has_unjudged.then(|| UnjudgedReplica::describe(self.broker, &self.unjudged))
     }
 
     /// Whether the broker is refused, or one of its replicas is, or it is still demoted.

@@ -61,7 +61,7 @@ pub(crate) async fn screen(
 
         for &broker in incoming.keys() {
             let decision = comparison.decide(broker, &policy.rules);
-            let has_remark = !decision.warnings.is_empty() || !decision.untimed.is_empty();
+            let has_remark = !decision.warnings.is_empty() || !decision.unjudged.is_empty();
             if decision.has_objection() || has_remark {
                 decision.merge_into(&mut admissions);
             }

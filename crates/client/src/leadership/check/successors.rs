@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use klamm_plan::policy::{Evidence, Overrides, Rules};
-use klamm_plan::{Assessment, Cause, FindingKind, Gap, Refusals, UntimedReplica, Verdict};
+use klamm_plan::{Assessment, Cause, FindingKind, Gap, Refusals, UnjudgedReplica, Verdict};
 
 use super::{CheckOptions, CheckOutcome};
 use crate::leadership::admission::{
@@ -107,8 +107,8 @@ fn take_missing_evidence(comparison: &mut Comparison, rules: &Rules, outcome: &m
                 }
                 return false;
             }
-            Finding::Untimed { broker, replicas } => {
-                let item = UntimedReplica::describe(*broker, replicas);
+            Finding::Unjudged { broker, replicas } => {
+                let item = UnjudgedReplica::describe(*broker, replicas);
                 outcome.notes.push(item);
                 return false;
             }

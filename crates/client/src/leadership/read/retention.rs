@@ -7,6 +7,7 @@
 //! | All | Both log starts, which brokers serve from memory |
 //! | The follower starts later | Its topic configs, and [lookups] by timestamp on the leader |
 //! | It lacks a covered record | Its size and first timestamp, and the leader's log start |
+//! | A size limit may explain that | Its log end, and the leader's size and local log start |
 
 mod error;
 mod logs;
@@ -17,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use klamm_plan::advice::is_internal_topic;
-use klamm_plan::{Cluster, Gap, LogLimits, LookupLimit, UntimedReplica};
+use klamm_plan::{Cluster, Gap, LogLimits, LogSize, LookupLimit, UnjudgedCause, UnjudgedReplica};
 use klamm_protocol::{BrokerId, LeaderEpoch, SmallString, Uuid};
 use tokio::task::JoinSet;
 
@@ -44,10 +45,10 @@ pub(crate) struct LogReport {
     /// Sorted by partition.
     pub(crate) gaps: Vec<Gap>,
     /// The gaps in logs that [may have been full](LogLimits::may_have_been_full). They count only if
-    /// the broker has another one.
+    /// another gap of the broker [confirms](Gap::confirms_others) them.
     pub(crate) doubtful_gaps: Vec<Gap>,
     /// Sorted by partition.
-    pub(crate) untimed: Vec<UntimedReplica>,
+    pub(crate) unjudged: Vec<UnjudgedReplica>,
     /// Why some partitions were not compared.
     pub(crate) failure: Option<LogError>,
     /// The partitions for which a broker has returned an error. They have no gap.
@@ -68,7 +69,8 @@ type LogVersion = (Option<Uuid>, Option<LeaderEpoch>);
 
 type ReferenceLogs = Vec<(Logs, Vec<TopicPartition>)>;
 type LateReplicas = BTreeMap<TopicPartition, LateReplica>;
-type Starts = BTreeMap<TopicPartition, i64>;
+type Offsets = BTreeMap<TopicPartition, i64>;
+type Sizes = BTreeMap<TopicPartition, i64>;
 type MissingOffsets = BTreeMap<TopicPartition, Range<i64>>;
 
 impl LogQuery {
@@ -99,7 +101,7 @@ impl LogQuery {
                 .await;
             report.keep(result);
             report.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
-            report.untimed.sort();
+            report.unjudged.sort();
             report
         }
     }
@@ -147,7 +149,7 @@ impl LogQuery {
             if let Some(found) = report.keep(result) {
                 report.gaps.extend(found.gaps);
                 report.doubtful_gaps.extend(found.doubtful_gaps);
-                report.untimed.extend(found.untimed);
+                report.unjudged.extend(found.unjudged);
                 report.unreadable.extend(found.unreadable);
                 report.failure = report.failure.take().max(found.failure);
             }
@@ -199,18 +201,32 @@ impl LogQuery {
         let sizes = follower.sizes(&limited, &mut report.unreadable).await;
         let sizes = report.keep(sizes).unwrap_or_default();
 
-        let doubtful = find_possibly_full(&leader, &limited, &sizes, &mut report).await;
-        inconclusive.retain(|name| !doubtful.contains(name));
-        if let Some((first, others)) = inconclusive.split_first() {
-            report.fail(LogError::inconclusive(leader.broker(), first, others.len()));
-        }
-
         let has_room = |name: &TopicPartition| match limited.get(name) {
             Some(limits) => sizes.get(name).is_some_and(|&size| !limits.is_full(size)),
             None => true,
         };
         gaps.retain(|name, _| has_room(name));
+        inconclusive.retain(has_room);
         untimed.retain(has_room);
+
+        let mut candidates = replicas.clone();
+        candidates.retain(|name, replica| {
+            let is_hidden = replica.limits.compacts() && inconclusive.contains(name);
+            gaps.contains_key(name) || is_hidden
+        });
+        let doubtful =
+            find_possibly_full(&follower, &leader, candidates, &sizes, &mut report).await;
+
+        let mut unjudged = BTreeMap::new();
+        for name in untimed {
+            unjudged.insert(name, UnjudgedCause::NoTimestamps);
+        }
+        for name in inconclusive.extract_if(.., |name| doubtful.contains(name)) {
+            unjudged.insert(name, UnjudgedCause::SizeLimit);
+        }
+        if let Some((first, others)) = inconclusive.split_first() {
+            report.fail(LogError::inconclusive(leader.broker(), first, others.len()));
+        }
 
         // The missing records precede the follower's first one, so they expire no later. Only the
         // message depends on this lookup.
@@ -224,19 +240,19 @@ impl LogQuery {
             .await;
 
         // The leader may have deleted the records since the first lookup.
-        let suspects = gaps.keys().chain(&untimed).cloned().collect();
-        let starts = report.keep_starts(leader.starts(suspects).await?);
+        let suspects = gaps.keys().chain(unjudged.keys()).cloned().collect();
+        let starts = report.keep_offsets(leader.starts(suspects).await?);
         let is_still_later = |name: &TopicPartition| {
             let is_deleted = starts.get(name) >= Some(&replicas[name].missing.end);
             !is_deleted && !report.unreadable.contains_key(name)
         };
         gaps.retain(|name, _| is_still_later(name));
-        untimed.retain(is_still_later);
+        unjudged.retain(|name, _| is_still_later(name));
 
-        for name in untimed {
+        for (name, cause) in unjudged {
             let partition = (name.topic, name.partition.0);
-            let replica = UntimedReplica::new(self.follower, partition);
-            report.untimed.push(replica);
+            let replica = UnjudgedReplica::new(self.follower, partition, cause);
+            report.unjudged.push(replica);
         }
 
         for (name, mut gap) in gaps {
@@ -245,6 +261,7 @@ impl LogQuery {
             let limits = replicas[&name].limits;
             gap.ends_in = limits.time_to_expiry(newest_ms.unwrap_or(now_ms), now_ms);
             gap.is_deletable = limits.allows_deletion() && !is_internal_topic(&name.topic);
+            gap.confirms_others = !limits.can_shrink();
 
             if doubtful.contains(&name) {
                 report.doubtful_gaps.push(gap);
@@ -312,10 +329,24 @@ impl LateReplica {
 }
 
 impl LogReport {
+    /// Whether one of the gaps [confirms](Gap::confirms_others) the broker's doubtful ones.
+    pub(crate) fn has_confirming_gap(&self) -> bool {
+        self.gaps.iter().any(|gap| gap.confirms_others)
+    }
+
     /// Makes gaps of the [doubtful](Self::doubtful_gaps) ones.
     pub(crate) fn confirm_gaps(&mut self) {
         self.gaps.append(&mut self.doubtful_gaps);
         self.gaps.sort_by(|a, b| a.partition.cmp(&b.partition));
+    }
+
+    /// Lists the replicas whose [doubtful](Self::doubtful_gaps) gaps are unconfirmed as unjudged.
+    pub(crate) fn leave_unjudged(&mut self) {
+        for gap in self.doubtful_gaps.drain(..) {
+            let replica = UnjudgedReplica::new(gap.broker, gap.partition, UnjudgedCause::SizeLimit);
+            self.unjudged.push(replica);
+        }
+        self.unjudged.sort();
     }
 
     /// Returns the value of `result`, or records its error.
@@ -328,41 +359,65 @@ impl LogReport {
         self.failure = self.failure.take().max(Some(error));
     }
 
-    fn keep_starts(&mut self, results: OffsetResults) -> Starts {
-        let mut starts = Starts::new();
+    fn keep_offsets(&mut self, results: OffsetResults) -> Offsets {
+        let mut offsets = Offsets::new();
         for (name, result) in results {
             match result {
-                Ok(start) => starts.extend([(name, start.offset.0)]),
+                Ok(found) => offsets.extend([(name, found.offset.0)]),
                 Err(cause) => self.unreadable.extend([(name, cause)]),
             }
         }
-        starts
+        offsets
     }
 }
 
-/// Returns the `limited` logs that [may have been full](LogLimits::may_have_been_full). The leader's
-/// size is read only where the follower's is too small for that, and a failed read rules nothing out.
+/// Returns the `candidates` that [may have been full](LogLimits::may_have_been_full). A failed read
+/// rules nothing out.
 async fn find_possibly_full(
+    follower: &Logs,
     leader: &Logs,
-    limited: &BTreeMap<TopicPartition, LogLimits>,
-    follower_sizes: &BTreeMap<TopicPartition, i64>,
+    mut candidates: LateReplicas,
+    follower_sizes: &Sizes,
     report: &mut LogReport,
 ) -> BTreeSet<TopicPartition> {
-    let may_have_been_full = |name: &TopicPartition, sizes: &BTreeMap<_, i64>| {
-        limited[name].may_have_been_full(sizes.get(name).copied().unwrap_or(i64::MAX))
-    };
+    candidates.retain(|_, replica| replica.limits.may_have_been_full(LogSize::Unknown));
 
-    let mut small = limited.clone();
-    small.retain(|name, limits| limits.compacts() && !may_have_been_full(name, follower_sizes));
+    // Retention by size never empties a log, and compaction leaves both ends of a log in place.
+    let names = candidates.keys().cloned().collect();
+    let ends = follower.offsets(names, ReplicaOffsetKind::LogEnd).await;
+    let ends = report.keep(ends).unwrap_or_default();
+    let ends = report.keep_offsets(ends);
+    candidates.retain(|name, replica| ends.get(name) != Some(&replica.missing.end));
+
+    let is_small = |name: &TopicPartition, replica: &LateReplica, sizes: &Sizes| {
+        let size = sizes
+            .get(name)
+            .map(|bytes| LogSize::Known(bytes.unsigned_abs()));
+        !replica
+            .limits
+            .may_have_been_full(size.unwrap_or(LogSize::Unknown))
+    };
+    let mut small = candidates.clone();
+    small.retain(|name, replica| is_small(name, replica, follower_sizes));
+
     let leader_sizes = leader.sizes(&small, &mut report.unreadable).await;
     let leader_sizes = report.keep(leader_sizes).unwrap_or_default();
+    small.retain(|name, replica| is_small(name, replica, &leader_sizes));
 
-    // A log that is not small has no size in `leader_sizes`, and so counts as large.
-    limited
-        .keys()
-        .filter(|name| may_have_been_full(name, &leader_sizes))
-        .cloned()
-        .collect()
+    // The size of a tiered log counts only if the leader's local segments have all records of the
+    // follower. This is read after the size, because a local log start only advances.
+    let tiered = small.keys().filter(|name| small[*name].limits.uploads());
+    let tiered = tiered.cloned().collect();
+    let local_starts = leader.local_starts(tiered, &mut report.unreadable).await;
+    let local_starts = report.keep(local_starts).unwrap_or_default();
+    small.retain(|name, replica| {
+        let local_start = local_starts.get(name);
+        let is_local = local_start.is_some_and(|start| start.offset <= replica.missing.end);
+        is_local || !replica.limits.uploads()
+    });
+
+    candidates.retain(|name, _| !small.contains_key(name));
+    candidates.into_keys().collect()
 }
 
 fn log_version(cluster: &Cluster, name: &TopicPartition) -> LogVersion {
@@ -422,7 +477,7 @@ async fn later_starts(
         .flat_map(|(_, partitions)| partitions)
         .cloned()
         .collect();
-    let own = report.keep_starts(follower.starts(all).await?);
+    let own = report.keep_offsets(follower.starts(all).await?);
 
     let mut reads = JoinSet::new();
     for (leader, mut partitions) in references {
@@ -437,7 +492,7 @@ async fn later_starts(
             continue;
         };
         let starts = report
-            .keep_starts(results)
+            .keep_offsets(results)
             .into_iter()
             .filter_map(|(name, leader_start)| {
                 let start = *own.get(&name)?;

@@ -258,7 +258,7 @@ impl Reassigner<'_> {
 
         if result.has_objection() {
             result.merge_into(refusals);
-        } else if result.accepts_loss || !result.untimed.is_empty() {
+        } else if result.accepts_loss || !result.unjudged.is_empty() {
             result.merge_into(&mut self.admissions);
         }
     }

@@ -5,6 +5,7 @@ mod denied;
 mod lookups;
 mod orders;
 mod retries;
+mod size_limits;
 mod unread;
 mod untimed;
 
@@ -279,23 +280,6 @@ async fn tiered_topic_has_a_lookup_only_if_the_follower_starts_later() {
     assert_eq!(names(&outcome.successors[0].gaps), ["t-0"]);
 }
 
-#[tokio::test(start_paused = true)]
-async fn size_limit_excuses_a_lone_gap_in_a_tiered_topic_only_while_it_uploads() {
-    for (is_read_only, has_gap) in [("false", false), ("true", true)] {
-        let (cluster, _) = emptied(ErrorCode::NONE);
-        set_described(&cluster, move |_, _| {
-            Ok(vec![
-                ("cleanup.policy", "delete", 1),
-                ("remote.log.copy.disable", is_read_only, 1),
-                ("remote.storage.enable", "true", 1),
-                ("retention.bytes", "1000000000", 1),
-            ])
-        });
-        let outcome = check(&cluster.admin().await, strict_stop).await;
-        assert_eq!(outcome.passed, !has_gap, "{:?}", outcome.assessment);
-    }
-}
-
 /// The controller's time comes from a request that every view sends anyway.
 #[tokio::test(start_paused = true)]
 async fn election_without_work_sends_no_request_for_the_time_or_the_logs() {
@@ -321,30 +305,6 @@ async fn election_without_work_sends_no_request_for_the_time_or_the_logs() {
         (ApiKey::METADATA, 14),
     ]);
     assert_eq!(counts, expected);
-}
-
-#[tokio::test(start_paused = true)]
-async fn compacted_topic_with_a_size_limit_counts_once_its_broker_has_another_gap() {
-    for has_other_gap in [false, true] {
-        let cluster = two_topics(move |id, topic, timestamp| {
-            offset(id == 2 && (topic == "t" || has_other_gap), timestamp)
-        });
-        set_described(&cluster, |_, resource| {
-            match resource.resource_name.as_str() {
-                "t" => Ok(vec![
-                    ("cleanup.policy", "compact,delete", 1),
-                    ("retention.bytes", "500", 1),
-                ]),
-                _ => Ok(Vec::new()),
-            }
-        });
-        set_log_sizes(&cluster, 2, &["t", "u"], 400);
-
-        // Only `t-0` is to move.
-        let admissions = preview(&cluster, false).await;
-        let gaps: Vec<_> = admissions.iter().map(|found| names(&found.gaps)).collect();
-        assert_eq!(gaps, Vec::from_iter(has_other_gap.then_some(["t-0"])));
-    }
 }
 
 #[tokio::test(start_paused = true)]

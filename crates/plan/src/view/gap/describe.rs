@@ -1,10 +1,11 @@
 //! Describes the records that a broker lacks: their partitions, their number and their age.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use klamm_protocol::BrokerId;
 
-use super::{Gap, UntimedReplica};
+use super::{Gap, UnjudgedCause, UnjudgedReplica};
 use crate::{PartitionId, Unverified};
 
 /// The number of partitions that a description names.
@@ -58,19 +59,41 @@ impl Gap {
     }
 }
 
-impl UntimedReplica {
+impl UnjudgedReplica {
     /// Describes what is unknown about these `replicas` of `broker`.
     pub fn describe(broker: BrokerId, replicas: &[Self]) -> Unverified {
         let partitions = names(replicas.iter().map(|replica| &replica.partition));
         let subject = format!("that broker {broker} has all retained records of {partitions}");
-        let reason = "it has deleted records that the leader still has, but they have no \
-                      timestamps, so klamm cannot tell whether they had expired";
+
+        let causes: BTreeSet<_> = replicas.iter().map(|replica| replica.cause).collect();
+        let doubts: Vec<_> = causes.into_iter().map(UnjudgedCause::doubt).collect();
+        let reason = format!(
+            "it has deleted records that the leader still has, and klamm cannot tell {}",
+            doubts.join(", or ")
+        );
         Unverified::new(Some(broker), subject, reason)
     }
 
     /// Returns the partition as `topic-index`, which is also the name of its directory.
     pub fn name(&self) -> String {
         name(&self.partition)
+    }
+}
+
+impl UnjudgedCause {
+    /// Returns the name of this cause in machine-readable output.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoTimestamps => "no_timestamps",
+            Self::SizeLimit => "size_limit",
+        }
+    }
+
+    fn doubt(self) -> &'static str {
+        match self {
+            Self::NoTimestamps => "whether they had expired, because they have no timestamps",
+            Self::SizeLimit => "whether the log had reached retention.bytes at that time",
+        }
     }
 }
 

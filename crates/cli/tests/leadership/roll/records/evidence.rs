@@ -182,13 +182,13 @@ async fn later_start_without_timestamps_is_listed_and_only_noted() {
     case.set_retention(7).await;
 
     let directory = case.f.expand("@broker-2/untimed-0");
-    let listed = case.run("", 0, "cannot judge 1 replica without").await;
+    let listed = case.run("", 0, "cannot judge 1 replica").await;
     assert!(listed.stdout.contains(&directory), "{listed}");
-    let row = "broker=2 topic=untimed partition=0 timestamps=none";
+    let row = "broker=2 topic=untimed partition=0 unjudged=no_timestamps";
     case.run("--output plain", 0, row).await;
     let listed = case.run("--output json", 0, "").await;
     let report: Value = listed.stdout.parse().unwrap();
-    assert_eq!(report["without_timestamps"][0]["directory"], directory);
+    assert_eq!(report["unjudged"][0]["directory"], directory);
 
     case.command = "transfer --topic untimed --partition 0 --to 2 --plan @p --strict";
     let note = "note: not verified: that broker 2 has all retained records of untimed-0";

@@ -36,9 +36,9 @@ pub(super) async fn compare(
             find(&view.cluster, name).is_some_and(|partition| partition.isr.contains(&broker))
         });
 
-        if !report.untimed.is_empty() {
-            let replicas = std::mem::take(&mut report.untimed);
-            findings.push(Finding::Untimed { broker, replicas });
+        if !report.unjudged.is_empty() {
+            let replicas = std::mem::take(&mut report.unjudged);
+            findings.push(Finding::Unjudged { broker, replicas });
         }
 
         // Only the following findings keep a recorded compaction from ending.
@@ -102,10 +102,10 @@ pub(crate) async fn read_gaps(
 ) -> BTreeMap<BrokerId, LogReport> {
     let mut reports = run_queries(admin, view, incoming, policy).await;
 
-    // A doubtful gap counts if its broker has any other, even in a partition that does not move.
+    // A doubtful gap counts if another confirms it, even one in a partition that does not move.
     let mut others = Incoming::new();
     for (&broker, report) in &mut reports {
-        if !report.gaps.is_empty() {
+        if report.has_confirming_gap() {
             report.confirm_gaps();
         } else if !report.doubtful_gaps.is_empty() {
             let compared: BTreeSet<_> = incoming[&broker].iter().collect();
@@ -117,7 +117,7 @@ pub(crate) async fn read_gaps(
 
     for (broker, elsewhere) in boxed(run_queries(admin, view, &others, policy)).await {
         let report = reports.entry(broker).or_default();
-        if !elsewhere.gaps.is_empty() {
+        if elsewhere.has_confirming_gap() {
             report.confirm_gaps();
         } else if let Some((_, missing)) = unverified(broker, &elsewhere) {
             // The fault of an unrelated partition must not refuse the broker.
@@ -128,6 +128,8 @@ pub(crate) async fn read_gaps(
             )));
         }
     }
+
+    reports.values_mut().for_each(LogReport::leave_unjudged);
     reports
 }
 

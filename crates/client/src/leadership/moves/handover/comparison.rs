@@ -159,8 +159,7 @@ impl Comparison {
         }
 
         // Deciding these can take lookups for all replicas of their broker.
-        for (broker, mut report) in Box::pin(read_gaps(admin, view, &doubtful, policy)).await {
-            report.doubtful_gaps.clear();
+        for (broker, report) in Box::pin(read_gaps(admin, view, &doubtful, policy)).await {
             self.publish(broker, &doubtful[&broker], report);
         }
         self.findings
@@ -231,8 +230,10 @@ impl Comparison {
         compared: &[TopicPartition],
         mut report: LogReport,
     ) -> Vec<TopicPartition> {
-        let has_gaps = |result: &Admission| result.broker == broker && !result.gaps.is_empty();
-        if !report.gaps.is_empty() || self.findings.borrow().results.iter().any(has_gaps) {
+        let confirms = |result: &Admission| {
+            result.broker == broker && result.gaps.iter().any(|gap| gap.confirms_others)
+        };
+        if report.has_confirming_gap() || self.findings.borrow().results.iter().any(confirms) {
             report.confirm_gaps();
         }
 
@@ -255,7 +256,7 @@ impl Comparison {
         gaps.retain(|_| self.policy.rules.refuses(Evidence::Gap, broker));
         let mut result = Admission::of_gaps(broker, gaps);
         result.unverified.extend(missing);
-        result.untimed = report.untimed;
+        result.unjudged = report.unjudged;
 
         self.findings.send_modify(|findings| {
             findings.add(result);

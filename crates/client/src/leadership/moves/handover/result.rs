@@ -117,13 +117,13 @@ impl Handover<'_> {
         // Only the replicas that have been elected need a note.
         for result in &self.findings.results {
             let mut note = Admission::compared(result.broker);
-            note.untimed.clone_from(&result.untimed);
-            note.untimed.retain(|replica| {
+            note.unjudged.clone_from(&result.unjudged);
+            note.unjudged.retain(|replica| {
                 let (topic, index) = &replica.partition;
                 let partition = view.cluster.partition(topic, *index);
                 partition.is_some_and(|partition| partition.leader == Some(replica.broker))
             });
-            if !note.untimed.is_empty() {
+            if !note.unjudged.is_empty() {
                 note.merge_into(&mut admissions);
             }
         }

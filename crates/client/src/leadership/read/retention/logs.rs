@@ -23,6 +23,10 @@ use crate::{
 /// The first ListOffsets version that can find the newest record.
 const NEWEST_VERSION: i16 = 7;
 
+/// The timestamp that stands for the local log start, and the first version that has it (KIP-405).
+const LOCAL_START: i64 = -4;
+const LOCAL_START_VERSION: i16 = 8;
+
 /// The replica id for which a follower serves ListOffsets too.
 const DEBUGGING_REPLICA: i32 = -2;
 
@@ -104,6 +108,23 @@ impl Logs {
         results.map_err(|error| self.failure("the log starts", &error))
     }
 
+    /// Returns the first offset that each log has on the broker's own disk, like [`Self::look_up`].
+    pub(super) async fn local_starts(
+        &self,
+        partitions: Vec<TopicPartition>,
+        unreadable: &mut Unreadable,
+    ) -> Result<BTreeMap<TopicPartition, TimedOffset>, LogError> {
+        if partitions.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+
+        let lookups = partitions
+            .into_iter()
+            .map(|name| (name, LOCAL_START))
+            .collect();
+        self.look_up(&lookups, unreadable).await
+    }
+
     /// Looks up a timestamp in each partition, with one request. The result omits a partition whose
     /// lookup finds no record, and one that this adds to `unreadable`.
     pub(super) async fn look_up(
@@ -168,6 +189,8 @@ impl Logs {
         call.is_polled = true;
         if lookups.values().any(|&ms| ms == RecordSearch::NEWEST) {
             call = call.needing(NEWEST_VERSION, "finding the newest record");
+        } else if lookups.values().any(|&ms| ms == LOCAL_START) {
+            call = call.needing(LOCAL_START_VERSION, "reading the local log start");
         }
 
         let reply = call.make(&client, request, |_, _| Verdict::Take).await;

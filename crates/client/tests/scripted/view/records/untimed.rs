@@ -1,6 +1,6 @@
 //! Broker 2 starts later in `t-0`, whose records have a time limit, but no timestamps.
 
-use klamm_client::leadership::plan::UntimedReplica;
+use klamm_client::leadership::plan::UnjudgedReplica;
 
 use super::*;
 
@@ -31,7 +31,7 @@ async fn list_untimed(cluster: &Cluster) -> Vec<String> {
     let view = read_view(&admin, ViewOptions::METADATA).await.unwrap();
     let list = list_gaps(&admin, &view, &[BrokerId(2)].into(), |_| true).await;
     assert_eq!((list.gaps, list.unverified), (vec![], vec![]));
-    list.untimed.iter().map(UntimedReplica::name).collect()
+    list.unjudged.iter().map(UnjudgedReplica::name).collect()
 }
 
 #[tokio::test(start_paused = true)]
