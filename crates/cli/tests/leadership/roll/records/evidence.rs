@@ -190,8 +190,13 @@ async fn later_start_without_timestamps_is_listed_and_only_noted() {
     let report: Value = listed.stdout.parse().unwrap();
     assert_eq!(report["unjudged"][0]["directory"], directory);
 
-    case.command = "transfer --topic untimed --partition 0 --to 2 --plan @p --strict";
     let note = "note: not verified: that broker 2 has all retained records of untimed-0";
+    let file = r#"{"partitions":[{"topic":"untimed","partition":0,"replicas":[2,3]}]}"#;
+    fs::write(case.f.expand("@file"), file).unwrap();
+    case.command = "reassignments --execute @file --journal @journal";
+    case.run("--dry-run", 0, note).await;
+
+    case.command = "transfer --topic untimed --partition 0 --to 2 --plan @p --strict";
     case.run("", 0, note).await;
 }
 
