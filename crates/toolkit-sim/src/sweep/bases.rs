@@ -283,9 +283,7 @@ fn hooks() -> Vec<Base> {
     let hooks = Scenario::new(Command::Hooks { defect: None }, &[1], &[3, 2]);
 
     let one_host = base("hooks", 1.0, &hooks, |_| {});
-    // No sample has its kills, because `8/Kill-Continue` fails: a refused restore demotes its broker
-    // before it has saved that demotion, so its repetition succeeds without returning the broker.
-    let refused = base("hooks-ShortensRetention", 0.0, &hooks, |scenario| {
+    let refused = base("hooks-ShortensRetention", 1.0, &hooks, |scenario| {
         let defect = Some(BadChange::ShortensRetention);
         scenario.command = Command::Hooks { defect };
     });

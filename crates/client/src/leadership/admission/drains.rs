@@ -15,8 +15,8 @@ pub(crate) enum DrainRecord<'a> {
     /// The plan file of an election, or a default file.
     File(&'a mut PlanFile),
     Roll(&'a mut RollPlan, &'a mut RollFile),
-    /// The plan of a running restore, which its caller saves.
-    Restore(&'a mut Plan),
+    /// The plan of a running restore, and its file if it has one.
+    Restore(&'a mut Plan, Option<&'a mut PlanFile>),
 }
 
 impl DrainRecord<'_> {
@@ -24,7 +24,7 @@ impl DrainRecord<'_> {
         match self {
             Self::File(file) => file.plan(),
             Self::Roll(roll, _) => roll.drain(),
-            Self::Restore(plan) => Some(plan),
+            Self::Restore(plan, _) => Some(plan),
         }
     }
 
@@ -32,7 +32,7 @@ impl DrainRecord<'_> {
     pub(crate) fn path(&self) -> Option<&Path> {
         match self {
             Self::File(file) => Some(file.path()),
-            Self::Roll(..) | Self::Restore(_) => None,
+            Self::Roll(..) | Self::Restore(..) => None,
         }
     }
 
@@ -73,7 +73,7 @@ impl DrainRecord<'_> {
                 }
                 record
             }
-            Self::Restore(plan) => {
+            Self::Restore(plan, _) => {
                 let mut record = plan.clone();
                 record.add_demotion(drain, cluster);
                 record
@@ -90,7 +90,7 @@ impl DrainRecord<'_> {
 
         match self {
             Self::File(_) => plan.record(after),
-            Self::Restore(_) => plan.note_demotions(after),
+            Self::Restore(..) => plan.note_demotions(after),
             Self::Roll(..) => return Ok(()),
         }
         self.save(plan)
@@ -153,9 +153,10 @@ impl DrainRecord<'_> {
                 roll.set_drain(plan);
                 file.save(roll)
             }
-            Self::Restore(own) => {
+            Self::Restore(own, file) => {
+                // The run keeps the demotion even if this save fails, and saves again at its end.
                 **own = plan;
-                Ok(())
+                file.as_mut().map_or(Ok(()), |file| file.save(own))
             }
         };
         saved.map_err(LeadershipError::Journal)

@@ -77,7 +77,7 @@ impl Executor<'_> {
         let mut poller = Poller::new(options.wait);
         loop {
             let omitted = self.find_offline_refused();
-            self.demote_refused(options).await;
+            self.demote_refused(options, file).await;
             if omitted.is_empty() {
                 return;
             }
@@ -128,14 +128,15 @@ impl Executor<'_> {
         }
     }
 
-    async fn demote_refused(&mut self, options: &ExecuteOptions) {
+    async fn demote_refused(&mut self, options: &ExecuteOptions, file: &mut Option<&mut PlanFile>) {
         let policy = options.policy();
         let mut has_changed_own_moves = false;
 
         for index in 0..self.admissions.len() {
             let refusal = &self.admissions[index];
             let is_own = refusal.is_lasting() && self.restores(refusal);
-            let own = is_own.then(|| DrainRecord::Restore(Arc::make_mut(&mut self.plan)));
+            let own = is_own
+                .then(|| DrainRecord::Restore(Arc::make_mut(&mut self.plan), file.as_deref_mut()));
 
             let refusal = &mut self.admissions[index];
             demote(self.admin, &self.view, &policy, refusal, own).await;
