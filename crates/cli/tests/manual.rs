@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use klamm_client::leadership::{
     self, Check, CheckOptions, DrainFile, DrainFiles, DrainRequest, Election, ExecuteOptions,
-    Executor, JournalFile, PlanFile, PlanOptions, PlanRequest, PlanRun, PlanStore, Readiness,
-    ReadinessCheck, Recovery, RecoveryOutcome, Roll, RollFile, RollOptions, WaveOptions,
-    WholeCluster, plan,
+    Executor, JournalFile, PlanFile, PlanFileError, PlanOptions, PlanRequest, PlanRun, PlanStore,
+    Readiness, ReadinessCheck, Recovery, RecoveryOutcome, Roll, RollFile, RollOptions, StoreError,
+    WaveOptions, WholeCluster, plan,
 };
 use klamm_client::{
     Admin, BrokerId, ElectLeadersOptions, ElectionScope, ElectionType, NewTopic, TopicPartition,
@@ -245,6 +245,23 @@ async fn toolkit_elects_checks_and_drains() -> Outcome {
     executor.run(ExecuteOptions::default(), |_| {}).await?;
     assert!(executor.finish().is_complete(|_topic, _partition| true));
     assert_eq!(led_partitions(&admin).await?, 0);
+    Ok(cluster.stop().await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reused_plan_store_reads_a_file_that_was_missing() -> Outcome {
+    let (cluster, admin) = start().await?;
+    let path = cluster.dir().join("drain.json");
+    let request = PlanRequest::Apply(path.clone());
+    let mut store = PlanStore::default();
+    assert!(matches!(store.open(&request), Err(StoreError::Missing(_))));
+
+    let view = leadership::read_view(&admin, Default::default()).await?;
+    let drain = plan::drain(&view.cluster, &[BROKER].into(), &[].into(), None)?;
+    PlanFile::open(&path)?.save(&drain)?;
+
+    store.open(&request)?;
+    assert!(matches!(PlanFile::open(&path), Err(PlanFileError::Locked)));
     Ok(cluster.stop().await?)
 }
 

@@ -94,6 +94,18 @@ async fn repeated_sampled_balance_finishes_its_plan_without_a_new_gain() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repeated_sampled_balance_obeys_a_lower_limit() {
+    let f = Fixture::overloaded().await;
+    f.interrupt("balance --plan @p", Signal::INT).await;
+    let interrupted = f.counts().await;
+    assert_ne!(interrupted, [4, 4, 4]);
+
+    f.run("balance --weight bytes --sample 10ms --max-moves 0 --plan @p")
+        .await;
+    assert_eq!(f.counts().await, interrupted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn sampled_balance_plans_with_the_leaders_after_its_sample() {
     let f = Fixture::new(EVEN).await;
     let balance = "balance --weight bytes --sample 2s --exclude-broker 1 --dry-run";

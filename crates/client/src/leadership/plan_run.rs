@@ -80,7 +80,8 @@ use crate::Admin;
 ///
 /// Dropping the future of [`Self::execute`] stops the run. The caller should then call
 /// [`Self::put_back`] and [`Self::finish_cancelled`]. If the process is killed instead, a new run of
-/// the same request continues the saved plan.
+/// the same request continues the saved plan. A transfer or a balance saves its plan only if the
+/// request has a file.
 #[derive(Debug)]
 pub struct PlanRun<'a> {
     engine: Engine<'a>,
@@ -96,8 +97,11 @@ enum Engine<'a> {
 impl<'a> PlanRun<'a> {
     /// Reads the cluster and plans `request`. This changes nothing in the cluster.
     ///
-    /// It locks the plan file in `store`, and closes the saved drains that someone else has
-    /// restored. A dry run saves its plan if the request names a file.
+    /// It locks an existing plan file in `store`. A new file is locked at its first save. A dry run
+    /// saves its plan if the request names a file.
+    ///
+    /// It also closes the saved drains that someone else has restored. [`PlanRequest::Apply`] closes
+    /// none, and a drain with a deadline closes only the one in its own file.
     pub async fn prepare(
         admin: &'a Admin,
         request: PlanRequest,

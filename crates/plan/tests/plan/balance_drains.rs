@@ -165,6 +165,35 @@ fn interrupted_balance_is_not_finished_against_the_new_options() {
 }
 
 #[test]
+fn interrupted_balance_is_finished_only_within_the_limit_of_moves() {
+    let before = drained_and_uneven();
+    let rates = sample(&before, |partition| [partition.weight as f64; 2]);
+    let mut options = BalanceOptions::default();
+    let mut plan = by_steady_rates(&before, &options).plan;
+    plan.begin_apply(&before).unwrap();
+    let remaining: usize = plan.takeovers(&before).values().sum();
+
+    options.max_moves = Some(remaining);
+    assert!(plan.is_worth_finishing(&before, &rates, &options));
+
+    options.max_moves = Some(remaining - 1);
+    assert!(!plan.is_worth_finishing(&before, &rates, &options));
+}
+
+#[test]
+fn limit_of_moves_does_not_make_an_uneven_result_worth_finishing() {
+    let before = drained_and_uneven();
+    let rates = sample(&before, |partition| [partition.weight as f64; 2]);
+    let mut options = BalanceOptions::default();
+    let mut plan = by_steady_rates(&before, &options).plan;
+    plan.begin_apply(&before).unwrap();
+    plan.retain_moves(|_| false);
+
+    options.max_moves = Some(0);
+    assert!(!plan.is_worth_finishing(&before, &rates, &options));
+}
+
+#[test]
 fn only_a_finished_balance_is_reported_as_joining_a_new_one() {
     let before = cluster(3, &[&[1, 2, 3][..]; 6]);
     let mut plan = balance(&before, &BalanceOptions::default()).unwrap();

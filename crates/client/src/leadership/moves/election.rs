@@ -126,6 +126,9 @@ impl<'a> Election<'a> {
 
     /// Runs [`Self::select`], [`Self::run_with_hidden`] and [`Self::conclude`], and returns
     /// [`Self::is_complete`]. A failed partition yields `Ok(false)`, so check the value.
+    ///
+    /// A failure of [`Self::conclude`] is ignored, so the result then has the outcomes that the
+    /// controller has reported.
     pub async fn elect(
         &mut self,
         selection: &impl Selection,

@@ -180,11 +180,11 @@ impl<'a, N: FnMut(Notice<'_>)> Planner<'a, N> {
 
         let stored = self.store.stored();
         let interrupted = stored.filter(|plan| plan.state() == State::Applying);
+        let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
+        options.max_moves = options.max_moves.map(|limit| limit.saturating_sub(spent));
         let continued = interrupted.filter(|plan| {
             sample.is_some_and(|sample| plan.is_worth_finishing(selected, sample, &options))
         });
-        let spent = interrupted.map_or(0, |plan| completed_moves(plan, cluster));
-        options.max_moves = options.max_moves.map(|limit| limit.saturating_sub(spent));
 
         let balance = plan_balance(selected, sample, &options)?;
         (self.notify)(match continued {

@@ -36,7 +36,7 @@ pub struct PlanOptions {
     /// What the run accepts in a new leader.
     pub overrides: Overrides,
     /// The brokers that have copied their replicas again. The run ends their recorded compactions,
-    /// in its own file and in the default files.
+    /// in its own file and in the default files. A drain with a deadline ends none.
     pub recopied: BTreeSet<BrokerId>,
 }
 

@@ -59,7 +59,10 @@ impl PlanStore {
     pub fn open(&mut self, request: &PlanRequest) -> Result<(), StoreError> {
         // No file stops a drain with a deadline, which therefore opens its file later.
         let path = request.file().filter(|_| request.deadline().is_none());
-        self.own.take_if(|own| Some(&*own.path) != path);
+
+        // A file that was missing has no lock, so another process may have created it since.
+        self.own
+            .take_if(|own| Some(&*own.path) != path || own.file.plan().is_none());
         self.role = Role::Named;
 
         let Some(path) = path else {

@@ -34,7 +34,15 @@ impl Plan {
             return false;
         }
 
-        let next = plan_balance(&self.forecast(cluster), Some(sample), options);
+        let remaining: usize = self.takeovers(cluster).values().sum();
+        if options.max_moves.is_some_and(|limit| remaining > limit) {
+            return false;
+        }
+
+        // A limit could leave the next balance without a move, although the result is uneven.
+        let mut unlimited = options.clone();
+        unlimited.max_moves = None;
+        let next = plan_balance(&self.forecast(cluster), Some(sample), &unlimited);
         next.is_ok_and(|next| next.plan.moves.is_empty())
     }
 
