@@ -34,8 +34,9 @@ pub(super) enum Saving {
     Inferred,
     /// The run has begun, and has saved its plan.
     Done,
-    /// The plan is not saved until the run ends. That suits a restore within an election, which can
-    /// be repeated without its progress, so that a full disk does not stop the election.
+    /// The plan is not saved until the run demotes a broker, or ends. That suits a restore within an
+    /// election, which can be repeated without its progress, so that a full disk does not stop the
+    /// election.
     OnlyResult,
     /// The plan has been restored, and is neither run nor saved.
     AlreadyRestored,
@@ -81,10 +82,15 @@ impl Lasting<'_> {
         }
 
         let options = self.store.add_files(&self.options);
-        let saves_progress = self.saving != Saving::OnlyResult;
-        let file = self.store.file_mut().filter(|_| saves_progress);
+        let file = self.store.file_mut();
         let progress = |event| notify(Notice::Progress(event));
-        let result = self.executor.run_saving(options, file, progress).await;
+        let result = if self.saving == Saving::OnlyResult {
+            self.executor
+                .run_saving_demotions(options, file, progress)
+                .await
+        } else {
+            self.executor.run_saving(options, file, progress).await
+        };
         Ok(self.finish(result.err().map(PlanFailure::Stopped)))
     }
 

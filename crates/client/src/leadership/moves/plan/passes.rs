@@ -33,6 +33,20 @@ impl Executor<'_> {
         result
     }
 
+    /// Like [`Self::run`], but saves the plan in `file` before it demotes a broker that it restores.
+    pub(crate) async fn run_saving_demotions(
+        &mut self,
+        options: ExecuteOptions,
+        mut file: Option<&mut PlanFile>,
+        mut notify: impl FnMut(Event),
+    ) -> Result<(), LeadershipError> {
+        self.admissions.clear();
+
+        let result = Box::pin(self.run_passes(&options, &mut None, &mut notify)).await;
+        Box::pin(self.demote_all(&options, &mut file, &mut notify)).await;
+        result
+    }
+
     async fn run_passes(
         &mut self,
         options: &ExecuteOptions,
