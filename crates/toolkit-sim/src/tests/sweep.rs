@@ -159,6 +159,7 @@ fn regression_cases_pass() {
         "restore-RejectsWrites/5/Pause-3-early",
         "retire-cordoned-Isolates/15/TopicCreation-3-early",
         "elect-RaisesMinIsr/4/Crash-1-late",
+        "hooks-ShortensRetention/9/Kill-Continue",
     ] {
         let report = run_cases(name);
         assert!(
