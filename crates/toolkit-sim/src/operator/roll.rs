@@ -164,7 +164,7 @@ impl Operator {
                 self.recopy(id, &partitions).await;
                 // The plan lacks the elections that a roll without a drain has skipped, and the
                 // leaders that the copy has displaced.
-                if error.to_string().contains("all nodes have restarted") {
+                if deployment.has_left_only_gaps() {
                     let spec = ElectSpec {
                         runs: 1,
                         has_plan: false,
@@ -180,10 +180,10 @@ impl Operator {
                     return self.undo_roll(deployment).await;
                 }
                 self.reach(Milestone::Continuation);
-            } else if deployment.has_mistaken_process(&error.to_string()) {
+            } else if deployment.has_mistaken_process(&*error) {
                 let limit = Milestone::Limit(Limit::StartingBroker);
                 self.world.cluster().excuse(limit, "a repair has failed");
-            } else if deployment.expect_unrecorded_limit(&error.to_string()) {
+            } else if deployment.expect_unrecorded_limit() {
                 self.trace("the operator adds the printed --expect");
                 continue;
             } else if deployment.has_missed_change() {

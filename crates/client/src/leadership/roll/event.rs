@@ -70,7 +70,9 @@ pub enum StopCause {
     Expired(WaitReason),
     /// The restart command failed, or did not end the node's process.
     Restart,
-    /// A restarted node has crashed, or has become faulty.
+    /// The process of a restarted node was seen to end.
+    NodeCrashed,
+    /// A restarted node has become faulty, or has disappeared.
     NodeFailed,
     /// A restarted broker runs, but does not replicate.
     NotReplicating,

@@ -86,7 +86,7 @@ impl Monitor {
                 }
                 () = watch.ended() => {
                     let detail = format!("node {id} crashed or was stopped after its restart");
-                    record(&failures, id, StopCause::NodeFailed, detail);
+                    record(&failures, id, StopCause::NodeCrashed, detail);
                 }
             }
         });

@@ -2,13 +2,14 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::future::pending;
 use std::time::Duration;
 
 use klamm_client::leadership::plan::{Expectation, Gap, RollNode, RollPhase, RollPlan, RollState};
 use klamm_client::leadership::{
-    RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions, RollPart,
-    StopCause, WaitReason, Waiver,
+    LeadershipError, RestartError, Roll, RollAdvice, RollChoice, RollEvent, RollFile, RollOptions,
+    RollPart, StopCause, WaitReason, Waiver,
 };
 use klamm_client::{Admin, BrokerId};
 use tokio::time::sleep;
@@ -90,6 +91,9 @@ struct Run {
     verified: BTreeSet<BrokerId>,
     phases: BTreeSet<(BrokerId, RollPhase)>,
     last_wait: Option<(BrokerId, WaitReason)>,
+    stop_cause: Option<StopCause>,
+    /// Whether every node of the plan was finished at the end.
+    has_finished_nodes: bool,
 }
 
 /// Records a roll's advice however its run ends, as the binary prints it after Ctrl-C too.
@@ -106,6 +110,12 @@ impl Drop for AdvisingRoll<'_> {
         history.confirmed.retain(|id| !advice.failed.contains(id));
         history.advice = Some(advice);
         history.drained = self.roll.drained();
+        history.run.stop_cause = self.roll.stop_cause().cloned();
+        history.run.has_finished_nodes = self
+            .roll
+            .nodes()
+            .iter()
+            .all(|node| node.state == RollState::Finished);
         history.incomplete = match self.roll.stop_cause() {
             Some(StopCause::Refused(refusal)) if !refusal.compacted.is_empty() => {
                 let names = refusal.compacted.iter().map(ToString::to_string);
@@ -255,7 +265,7 @@ impl<'a> Deployment<'a> {
 
     /// Adds `--expect` if a successor was refused for a limit that the roll could not see itself
     /// raise: it had no baseline, or has missed the restart.
-    pub(super) fn expect_unrecorded_limit(&mut self, error: &str) -> bool {
+    pub(super) fn expect_unrecorded_limit(&mut self) -> bool {
         let Ok(plan) = RollFile::read(&self.operator.plan_file) else {
             return false;
         };
@@ -265,9 +275,12 @@ impl<'a> Deployment<'a> {
             is_unseen && cluster.nodes[node.id].memory.has_change
         };
 
-        let needs_flag = error.contains("would reject records")
-            && self.options.expect.is_empty()
-            && plan.nodes.iter().any(is_unrecorded);
+        let is_refused = matches!(
+            &self.history.borrow().run.stop_cause,
+            Some(StopCause::Refused(refusal)) if refusal.settings.contains(&NEW_SETTING.0)
+        );
+        let needs_flag =
+            is_refused && self.options.expect.is_empty() && plan.nodes.iter().any(is_unrecorded);
         if needs_flag {
             let key = Expectation::Key(NEW_SETTING.0.into());
             self.options.expect = [key].into_iter().collect();
@@ -276,14 +289,19 @@ impl<'a> Deployment<'a> {
     }
 
     /// Whether the roll has taken the old process of a repaired broker for the new one.
-    pub(super) fn has_mistaken_process(&self, error: &str) -> bool {
-        let has_crashed = |id| error.contains(&format!("node {id} crashed"));
-        self.history
-            .borrow()
-            .run
-            .just_started
-            .iter()
-            .any(has_crashed)
+    pub(super) fn has_mistaken_process(&self, error: &(dyn Error + 'static)) -> bool {
+        let Some(LeadershipError::Roll { node, .. }) = error.downcast_ref() else {
+            return false;
+        };
+
+        let run = &self.history.borrow().run;
+        run.stop_cause == Some(StopCause::NodeCrashed) && run.just_started.contains(node)
+    }
+
+    /// Whether the roll has finished all its nodes, and only gaps have kept it from succeeding.
+    pub(super) fn has_left_only_gaps(&self) -> bool {
+        let run = &self.history.borrow().run;
+        run.stop_cause == Some(StopCause::IncompleteReplicas) && run.has_finished_nodes
     }
 
     /// A good roll may stop at a harmful fault, at a failed or hidden restart, when its producers
