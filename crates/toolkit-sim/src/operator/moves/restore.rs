@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use klamm_client::leadership::plan::Plan;
-use klamm_client::leadership::{DrainFile, PlanFile};
+use klamm_client::leadership::plan::{Ground, Plan};
+use klamm_client::leadership::{DrainFile, LeadershipError, PlanFailure};
 use klamm_client::{Admin, BrokerId};
 
 use crate::checker::Checker;
@@ -30,16 +30,8 @@ impl Operator {
     /// Runs the restores that the refusals have printed, once their brokers are repaired. The repair
     /// has copied any compacted replicas again.
     pub(in crate::operator) async fn restore_refused(&self) {
-        confirm_copies(&self.plan_file);
-
-        let mut refused = Vec::new();
-        for path in self.default_files() {
-            match read_plan(&path).map(|plan| plan.drained()) {
-                Some(brokers) if !brokers.is_empty() => refused.push(brokers),
-                _ => confirm_copies(&path),
-            }
-        }
-        refused.sort();
+        let plans = self.default_files().filter_map(|path| read_plan(&path));
+        let refused: BTreeSet<_> = plans.flat_map(|plan| brokers_to_restore(&plan)).collect();
 
         let rules = self.world.checker().election_rules.clone();
         for brokers in refused {
@@ -50,11 +42,7 @@ impl Operator {
                 exit = self.execute("restore (refused)", &restore).await;
             }
 
-            // A broker that has failed cannot pass a trial on idle partitions.
-            if exit
-                .as_ref()
-                .is_err_and(|error| error.to_string().contains("partitions are idle"))
-            {
+            if has_failed_for_idleness(&exit) {
                 self.world.check(Checker::end_command);
                 self.forced
                     .replace(self.world.checker().failed_leaders.clone());
@@ -87,10 +75,27 @@ impl Operator {
         self.conclude(report)
     }
 
-    /// `restore FILE`.
+    /// `restore FILE`, with `--recopied` for a repaired broker whose compaction the file records.
     pub(in crate::operator) async fn restore_stored(&self, admin: &Admin) -> Exit {
         let source = DrainFile::Named(self.plan_file.clone());
-        self.conclude(self.restore_command(admin, source, BTreeSet::new()).await?)
+        self.conclude(
+            self.restore_command(admin, source, self.find_recopied())
+                .await?,
+        )
+    }
+
+    fn find_recopied(&self) -> BTreeSet<BrokerId> {
+        let Some((broker, BadChange::Compacts)) = self.scenario.cluster.defect else {
+            return BTreeSet::new();
+        };
+
+        let is_repaired = self.world.cluster().defective_broker().is_none();
+        let plan = read_plan(&self.plan_file);
+        let is_recorded = plan.is_some_and(|plan| plan.refusals().may_be_compacted(broker));
+        (is_repaired && is_recorded)
+            .then_some(broker)
+            .into_iter()
+            .collect()
     }
 
     pub(super) fn has_demoted_broker(&self) -> bool {
@@ -115,17 +120,28 @@ impl Operator {
     }
 }
 
-/// Ends the compactions in the plan at `path`, as the `--recopied` of its next restore would.
-fn confirm_copies(path: &Path) {
-    let Some(mut plan) = read_plan(path).filter(|plan| !plan.refusals().is_empty()) else {
-        return;
-    };
-
-    for (broker, _) in plan.refusals().clone().iter() {
-        plan.refusals_mut().confirm_copy(broker);
+/// Returns the brokers whose restore the default file with `plan` needs.
+fn brokers_to_restore(plan: &Plan) -> Vec<BTreeSet<BrokerId>> {
+    let drained = plan.drained();
+    if !drained.is_empty() {
+        return vec![drained];
     }
-    let mut file = PlanFile::open(path).expect("no command is running");
-    file.save(&plan).expect("the plan was saved before");
+
+    let refusals = plan.refusals();
+    let refused = refusals.iter().map(|(broker, _)| broker);
+    let compacted = refused.filter(|&broker| refusals.may_be_compacted(broker));
+    compacted.map(|broker| [broker].into()).collect()
+}
+
+/// Whether a restore has failed, because a broker cannot pass a trial on idle partitions.
+fn has_failed_for_idleness(exit: &Exit) -> bool {
+    let failure = exit.as_ref().err().and_then(|error| error.downcast_ref());
+    let ground = match failure {
+        Some(PlanFailure::Stopped(LeadershipError::NotAdmitted(refusal))) => refusal.ground,
+        Some(PlanFailure::Stopped(LeadershipError::Unverified(item))) => item.ground,
+        _ => None,
+    };
+    ground == Some(Ground::Idle)
 }
 
 fn read_plan(path: &Path) -> Option<Plan> {
