@@ -79,8 +79,9 @@ pub use read::view::{
 pub use read::voters::{unreachable_voters, voter_faults};
 pub use readiness::{Readiness, ReadinessCheck};
 pub use reassign::{
-    CancelOptions, CancelResult, Cancellation, ReassignError, ReassignEvent, ReassignOptions,
-    ReassignReport, ReassignShortfall, Reassigner,
+    CancelError, CancelOptions, CancelResult, CancelRun, CancelSelection, CancelShortfall,
+    Cancellation, JournalUse, ReassignError, ReassignEvent, ReassignOptions, ReassignReport,
+    ReassignShortfall, Reassigner,
 };
 pub use recovery::{
     Aftermath, GroupsBeyondEnd, PartitionAftermath, PartitionRecovery, Recovery, RecoveryOutcome,

@@ -20,14 +20,14 @@ mod unfinished;
 mod volume;
 mod wait;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use klamm_client::Admin;
-use klamm_client::leadership::{Cancellation, Reassigner, ViewOptions, read_view};
+use klamm_client::leadership::{CancelRun, Reassigner, ViewOptions, read_view};
 use klamm_plan::advice::ReassignmentTraces;
 use klamm_plan::{PartitionId, Reassignment, ReassignmentState, View, WaitCause};
 
@@ -46,7 +46,6 @@ use crate::ui::progress::reading;
 use crate::ui::table::abridged;
 use crate::ui::unverified::StrictArgs;
 
-use cancel::CancelStatus;
 use configs::ConfigArgs;
 use dir_moves::DirMoveRow;
 use execute::ExecuteArgs;
@@ -258,8 +257,11 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
     let target = broker_target(&args.connection, out)?;
     block_on(async {
         let mut interrupt = Interrupt::new();
+        let interrupted = |by| Problem::interrupted(by, UNCHANGED);
+        let connected = interrupt.race(target.connect()).await;
+        let admin = connected.map_err(interrupted)??;
+
         let prepared = interrupt.race(async {
-            let admin = target.connect().await?;
             let mut watched = None;
             if !is_changing {
                 let cluster_id = read_cluster_id(&admin).await?;
@@ -270,12 +272,10 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
                 }
             }
             let prepared = prepare(&admin, args, out).await?;
-            Ok((admin, prepared, watched))
+            Ok::<_, Problem>((prepared, watched))
         });
-        let interrupted = |by| Problem::interrupted(by, UNCHANGED);
-        let (admin, (mut report, cancellation), watched) =
-            prepared.await.map_err(interrupted)??;
-        let (true, Some(mut cancellation)) = (is_changing, cancellation) else {
+        let ((report, run), watched) = prepared.await.map_err(interrupted)??;
+        let (true, Some(run)) = (is_changing, run) else {
             report.show(args.output, out)?;
             if let Some((watch, timeout)) = watched {
                 watch.require_finished(&report, timeout)?;
@@ -287,37 +287,15 @@ pub(crate) fn run(args: &ReassignmentsArgs, out: &Output) -> Result<Exit, Proble
             }
             return Ok(Exit::Done);
         };
-        report.dry_run = false;
-        let interrupted = |by| {
-            Problem::interrupted(by, "the cancellation is incomplete").next("repeat this command")
-        };
-        let cancelled = interrupt.race(async {
-            journal::cancel_dir_moves(&admin, args, &mut report, out).await?;
-            cancellation.run().await.map_err(cancel::problem)
-        });
-        let cancelled = Box::pin(cancelled).await;
-        cancel::record(&mut report.rows, &cancellation);
-        let backed_out = match cancelled {
-            Ok(Ok(())) => {
-                interrupt
-                    .race(journal::back_out(&admin, args, &mut report, out))
-                    .await
-            }
-            Ok(Err(problem)) => Ok(Err(problem)),
-            Err(by) => Err(by),
-        };
-        let shown = report.show(args.output, out);
-        if let Some(reassigner) = backed_out.map_err(interrupted)?? {
-            journal::require_clean(&reassigner, args.strict.strict, out)?;
-        }
-        shown?;
-        Ok(
-            if report.count(&CancelStatus::Cancelled) == report.total() {
-                Exit::Done
-            } else {
-                Exit::Failed
-            },
-        )
+        Box::pin(cancel::execute(
+            &admin,
+            run,
+            report,
+            args,
+            &mut interrupt,
+            out,
+        ))
+        .await
     })
 }
 
@@ -332,24 +310,24 @@ async fn read_cluster_id(admin: &Admin) -> Result<String, Problem> {
 }
 
 /// The selected reassignments and, for `--cancel`, their cancellation.
-type Selection = (Report, Option<Cancellation>);
+type Selection<'a> = (Report, Option<CancelRun<'a>>);
 
 /// Reads the selected reassignments and, for `--cancel`, has the user confirm them.
-async fn prepare(
-    admin: &Admin,
+async fn prepare<'a>(
+    admin: &'a Admin,
     args: &ReassignmentsArgs,
     out: &Output,
-) -> Result<Selection, Problem> {
-    let (confirmed, cancellation) = observe(admin, args, out).await?;
+) -> Result<Selection<'a>, Problem> {
+    let (confirmed, run) = observe(admin, args, out).await?;
     if !args.cancel || args.dry_run || args.yes || !confirmed.has_pending() {
-        return Ok((confirmed, cancellation));
+        return Ok((confirmed, run));
     }
     out.talk(&confirmed.table(out.talk_look()));
     if !out.confirm("Cancel, and delete the copied data?").await {
         return Err(Problem::failure(UNCHANGED).because("the cancellation was not confirmed"));
     }
     // The prompt may have been open for a long time.
-    let (report, cancellation) = observe(admin, args, out).await?;
+    let (report, run) = observe(admin, args, out).await?;
     let identity = |row: &Progress| (row.id(), row.original.clone(), row.target.clone());
     let replica = |row: &DirMoveRow| row.dir_move.replica();
     let has_same_rows = (confirmed.rows.iter().map(identity)).eq(report.rows.iter().map(identity));
@@ -360,14 +338,14 @@ async fn prepare(
             .because("a selected reassignment started or finished during the prompt")
             .next("repeat this command"));
     }
-    Ok((report, cancellation))
+    Ok((report, run))
 }
 
-async fn observe(
-    admin: &Admin,
+async fn observe<'a>(
+    admin: &'a Admin,
     args: &ReassignmentsArgs,
     out: &Output,
-) -> Result<Selection, Problem> {
+) -> Result<Selection<'a>, Problem> {
     // Listing and cancelling move no leadership.
     let mut options = ViewOptions::default();
     options.for_changes = false;
@@ -383,25 +361,17 @@ async fn observe(
         // The journal does not say which partitions of a topic are pending.
         unstarted.clear();
     }
-    let mut rows = select(&view, &unfinished, args)?;
+    let rows = select(&view, &unfinished, args)?;
     let dir_moves = view
         .dir_moves()
         .filter(|dir_move| args.selects(&dir_move.partition.0, dir_move.partition.1))
-        .map(|dir_move| DirMoveRow::new(dir_move, args.cancel))
+        .map(DirMoveRow::new)
         .filter(|row| !args.stuck || row.stuck.is_some())
         .collect();
     let unknown = view.unknown_dir_moves(&journal, |name, index| args.selects(name, index));
     view.unverified.extend(unknown);
 
-    let mut cancellation = None;
-    if args.cancel {
-        let selected = BTreeSet::from_iter(rows.iter().map(Progress::key));
-        let options = cancel::options(args);
-        let prepared = Cancellation::new(admin, &mut view, &selected, &options).await;
-        cancel::record(&mut rows, cancellation.insert(prepared));
-    }
-    args.strict.enforce(&view.unverified, out)?;
-    let report = Report {
+    let mut report = Report {
         cluster_id: view.cluster.id.clone(),
         unstarted,
         traces: ReassignmentTraces::find(&view).filter(|_| journal.is_empty() && !args.cancel),
@@ -409,9 +379,19 @@ async fn observe(
         dry_run: args.cancel,
         rows,
         dir_moves,
-        unverified: view.unverified.iter().map(ToString::to_string).collect(),
+        unverified: Vec::new(),
     };
-    Ok((report, cancellation))
+
+    let mut run = None;
+    if args.cancel {
+        let selection = cancel::select(&report);
+        let prepared = CancelRun::prepare(admin, &mut view, selection, cancel::options(args)).await;
+        cancel::record(&mut report, run.insert(prepared));
+    }
+
+    args.strict.enforce(&view.unverified, out)?;
+    report.unverified = view.unverified.iter().map(ToString::to_string).collect();
+    Ok((report, run))
 }
 
 /// Returns why a partition is stuck, if it is, and the flag that lets it continue.

@@ -11,6 +11,7 @@
 
 mod alter_dirs;
 mod cancel;
+mod cancel_run;
 pub(super) mod configs;
 mod differences;
 mod dirs;
@@ -42,6 +43,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 pub use cancel::{CancelOptions, CancelResult, Cancellation};
+pub use cancel_run::{CancelError, CancelRun, CancelSelection, CancelShortfall, JournalUse};
 pub use report::{ReassignReport, ReassignShortfall};
 
 use self::regulator::Regulator;

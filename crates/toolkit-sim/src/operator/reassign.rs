@@ -6,12 +6,11 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use klamm_client::Admin;
-use klamm_client::leadership::plan::{
-    PlacementObstacle, ReassignmentGoal, ReassignmentState, ReplicaDirs,
-};
+use klamm_client::leadership::plan::{PlacementObstacle, ReassignmentGoal, ReplicaDirs};
 use klamm_client::leadership::{
-    CancelOptions, ReassignError, ReassignEvent, ReassignOptions, ReassignReport,
-    ReassignShortfall, Reassigner, ReassignmentJournalFile,
+    CancelOptions, CancelResult, CancelRun, CancelSelection, CancelShortfall, ReassignError,
+    ReassignEvent, ReassignOptions, ReassignReport, ReassignShortfall, Reassigner,
+    ReassignmentJournalFile, ViewOptions, read_view,
 };
 use tokio::time::{sleep, timeout};
 
@@ -301,24 +300,62 @@ impl Operator {
     }
 
     async fn cancel(&self, admin: &Admin) -> Exit {
-        let mut reassigner = self.open_journal(admin).await?;
-        let moves: Vec<_> = reassigner.view().dir_moves().collect();
-        reassigner.cancel_dir_moves(&moves).await?;
+        self.world
+            .check(|checker, cluster| checker.kills.record_start(cluster.now));
+        let mut view_options = ViewOptions::default();
+        view_options.for_changes = false;
+        let mut view = read_view(admin, view_options).await?;
+        let journal = ReassignmentJournalFile::read(&self.plan_file).unwrap_or_default();
+
+        let selection = CancelSelection::all(&view, &journal);
         let mut options = CancelOptions::default();
         options.drain_files = self.drain_files();
-        reassigner.back_out(|_| true, options).await?;
-        self.check_rates_raised(&reassigner);
-        let (mut report, cordoned) = (reassigner.report(), self.scenario.cluster.cordoned);
-        // Only the rollback file returns a replica to the broker that was cordoned.
-        report.partitions.retain(|_, state| {
-            cordoned.is_none()
-                || !matches!(state, ReassignmentState::Failed(why) if why.contains("cordoned"))
-        });
-        require_complete(report.is_complete(), &report)?;
+        let mut run = Box::pin(CancelRun::prepare(admin, &mut view, selection, options)).await;
+        run.execute(Some(&self.plan_file)).await?;
+
+        let mut shortfalls = run.shortfalls(self.scenario.strict);
+        if self.needs_only_rollback_file(&run) {
+            shortfalls.retain(|shortfall| *shortfall != CancelShortfall::Unfinished);
+        }
+        if let Some(reassigner) = run.reassigner() {
+            self.check_rates_raised(reassigner);
+            require_complete(true, &reassigner.report())?;
+        }
+        if !shortfalls.is_empty() {
+            let results = (run.partition_results(), run.dir_results());
+            return Err(format!("{shortfalls:?}: the results are {results:?}").into());
+        }
+
+        let cordoned = self.scenario.cluster.cordoned;
         self.world
             .check(|checker, cluster| checker.check_cancelled(cluster, cordoned));
         self.check_dirs(&ReplicaDirs::new());
         Ok(())
+    }
+
+    /// Whether `run` has cancelled everything except the partitions that have lost an original
+    /// replica beside a cordon. Only the rollback file copies such a replica again.
+    fn needs_only_rollback_file(&self, run: &CancelRun<'_>) -> bool {
+        let cluster = self.world.cluster();
+        let mut shrunk = Vec::new();
+        for partition in cluster.partitions.values() {
+            let mut originals = partition.assignment.iter();
+            if originals.any(|&id| partition.replica(id).is_none()) {
+                shrunk.push((partition.topic.as_str().into(), partition.index));
+            }
+        }
+
+        let are_partitions_done = run
+            .partition_results()
+            .iter()
+            .all(|(id, result)| match result {
+                CancelResult::NotReverted(_) => shrunk.contains(id),
+                _ => *result == CancelResult::Cancelled,
+            });
+        let mut dir_results = run.dir_results().values();
+        let are_moves_done = dir_results.all(|result| *result == CancelResult::Cancelled);
+
+        self.scenario.cluster.cordoned.is_some() && are_partitions_done && are_moves_done
     }
 
     async fn open_journal<'a>(&self, admin: &'a Admin) -> Result<Reassigner<'a>, Box<dyn Error>> {

@@ -1,6 +1,5 @@
 //! Renders the moves between the log directories of a broker.
 
-use klamm_client::leadership::CancelResult;
 use klamm_plan::DirMove;
 use serde::Serialize;
 
@@ -28,12 +27,7 @@ pub(super) struct DirMoveRow {
 }
 
 impl DirMoveRow {
-    pub(super) fn new(dir_move: DirMove, is_cancelling: bool) -> Self {
-        let stuck = dir_move.obstacle();
-        let status = match stuck {
-            Some(cause) => CancelStatus::Skipped(cause.to_owned()),
-            None => CancelStatus::Pending,
-        };
+    pub(super) fn new(dir_move: DirMove) -> Self {
         Self {
             topic: dir_move.partition.0.to_string(),
             partition: dir_move.partition.1,
@@ -42,14 +36,10 @@ impl DirMoveRow {
             destination: dir_move.destination.clone(),
             source_bytes: dir_move.source.as_ref().map(|_| dir_move.bytes),
             copied_bytes: dir_move.copied_bytes,
-            stuck,
-            status: is_cancelling.then_some(status),
+            stuck: dir_move.obstacle(),
+            status: None,
             dir_move,
         }
-    }
-
-    pub(super) fn record(&mut self, result: &CancelResult) {
-        self.status = Some(result.into());
     }
 
     pub(super) fn name(&self) -> String {

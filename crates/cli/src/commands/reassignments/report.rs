@@ -257,7 +257,7 @@ mod tests {
             cancel: false,
             dry_run: false,
             rows: Vec::new(),
-            dir_moves: moves.map(|found| DirMoveRow::new(found, false)).collect(),
+            dir_moves: moves.map(DirMoveRow::new).collect(),
             unverified: Vec::new(),
         };
 

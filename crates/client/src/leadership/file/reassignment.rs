@@ -17,6 +17,16 @@ pub struct ReassignmentJournalFile {
 }
 
 impl ReassignmentJournalFile {
+    /// Whether the file may belong to an unfinished run. One that has only refusals does not.
+    pub fn is_unfinished(path: &Path) -> bool {
+        path.exists() && !Self::read(path).is_ok_and(|journal| journal.is_empty())
+    }
+
+    /// Whether an unfinished run has locked the file.
+    pub fn is_in_use(path: &Path) -> bool {
+        Self::is_unfinished(path) && matches!(Self::open(path), Err(PlanFileError::Locked))
+    }
+
     /// Locks and reads the file, if it exists. A run creates it and its directory as needed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, PlanFileError> {
         let (file, journal) = LockedFile::open(

@@ -66,6 +66,9 @@ pub enum CancelResult {
     Skipped(String),
     /// The controller rejected the request.
     Failed(PartitionError),
+    /// A partition that had finished its copy has not returned to its original replicas, for this
+    /// reason. Only a [`CancelRun`](super::CancelRun) has this result.
+    NotReverted(String),
     /// The request was sent, but its effect was not observed.
     Unknown,
     /// The controller accepted the request, and the metadata shows the original replicas.
