@@ -43,6 +43,27 @@ async fn hidden_partitions_are_elected_with_a_warning() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn election_keeps_its_result_if_the_last_read_fails() {
+    let (cluster, null_lists) = with_authorizer("StandardAuthorizer");
+    for id in 1..=3 {
+        let (shared, null_lists) = (cluster.clone(), null_lists.clone());
+        cluster.broker(id).on(
+            move |_, _: MetadataRequest| match *null_lists.lock().unwrap() {
+                0 => Reply::Answer(shared.metadata().clone()),
+                _ => Reply::Close,
+            },
+        );
+    }
+    let admin = cluster.admin().await;
+    let mut election = Election::new(&admin, ElectionType::Preferred);
+
+    let result = election.elect(&WholeCluster, Default::default(), drop);
+    assert!(result.await.unwrap());
+    assert_eq!(election.finish()[&partition("hidden", 0)], Outcome::Changed);
+    assert!(observe(&admin, &TopicSelection::All).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
 async fn election_without_a_list_needs_an_authorizer_and_a_complete_lenient_run() {
     for (class, strict, is_in_sync) in [
         ("", false, true),
