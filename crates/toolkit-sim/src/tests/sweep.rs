@@ -149,7 +149,7 @@ fn regression_cases_pass() {
         "reassign-RejectsWrites/20/Crash-1-early",
         "reassign-RejectsWrites/19/LostJournal",
         "retire-cordoned-Isolates/20/Kill-Undo",
-        "restore-RejectsWrites+combined/15/ControllerCut-3-late",
+        "restore-RejectsWrites+combined/17/ControllerCut-3-late",
         "elect-RejectsWrites/3/Kill-Continue",
         "elect-RejectsWrites/6/Kill-Continue",
         "roll-no-drain/16/Kill-Revert",
