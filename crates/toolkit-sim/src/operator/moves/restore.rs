@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use klamm_client::leadership::plan::{Ground, Plan};
-use klamm_client::leadership::{DrainFile, LeadershipError, PlanFailure};
+use klamm_client::leadership::{DrainFile, LeadershipError, PlanFailure, PlanFile};
 use klamm_client::{Admin, BrokerId};
 
 use crate::checker::Checker;
@@ -30,8 +30,14 @@ impl Operator {
     /// Runs the restores that the refusals have printed, once their brokers are repaired. The repair
     /// has copied any compacted replicas again.
     pub(in crate::operator) async fn restore_refused(&self) {
+        let own = PlanFile::open(&self.plan_file).ok();
+        let held = own
+            .and_then(|file| file.plan().map(Plan::drained))
+            .unwrap_or_default();
         let plans = self.default_files().filter_map(|path| read_plan(&path));
-        let refused: BTreeSet<_> = plans.flat_map(|plan| brokers_to_restore(&plan)).collect();
+        let refused: BTreeSet<_> = plans
+            .flat_map(|plan| brokers_to_restore(&plan, &held))
+            .collect();
 
         let rules = self.world.checker().election_rules.clone();
         for brokers in refused {
@@ -75,7 +81,7 @@ impl Operator {
         self.conclude(report)
     }
 
-    /// `restore FILE`, with `--recopied` for a repaired broker whose compaction the file records.
+    /// `restore FILE`, with `--recopied` for a repaired broker whose compaction a file records.
     pub(in crate::operator) async fn restore_stored(&self, admin: &Admin) -> Exit {
         let source = DrainFile::Named(self.plan_file.clone());
         self.conclude(
@@ -90,8 +96,9 @@ impl Operator {
         };
 
         let is_repaired = self.world.cluster().defective_broker().is_none();
-        let plan = read_plan(&self.plan_file);
-        let is_recorded = plan.is_some_and(|plan| plan.refusals().may_be_compacted(broker));
+        let paths = self.default_files().chain([self.plan_file.clone()]);
+        let mut plans = paths.filter_map(|path| read_plan(&path));
+        let is_recorded = plans.any(|plan| plan.refusals().may_be_compacted(broker));
         (is_repaired && is_recorded)
             .then_some(broker)
             .into_iter()
@@ -120,8 +127,9 @@ impl Operator {
     }
 }
 
-/// Returns the brokers whose restore the default file with `plan` needs.
-fn brokers_to_restore(plan: &Plan) -> Vec<BTreeSet<BrokerId>> {
+/// Returns the brokers whose restore the default file with `plan` needs. The brokers that the
+/// operator's own file has `held` back return through that file, which confirms their copies too.
+fn brokers_to_restore(plan: &Plan, held: &BTreeSet<BrokerId>) -> Vec<BTreeSet<BrokerId>> {
     let drained = plan.drained();
     if !drained.is_empty() {
         return vec![drained];
@@ -129,7 +137,8 @@ fn brokers_to_restore(plan: &Plan) -> Vec<BTreeSet<BrokerId>> {
 
     let refusals = plan.refusals();
     let refused = refusals.iter().map(|(broker, _)| broker);
-    let compacted = refused.filter(|&broker| refusals.may_be_compacted(broker));
+    let compacted =
+        refused.filter(|&broker| refusals.may_be_compacted(broker) && !held.contains(&broker));
     compacted.map(|broker| [broker].into()).collect()
 }
 
