@@ -34,11 +34,15 @@ impl Checker {
     }
 }
 
-/// Whether the leader lacks retained records that another replica has.
+/// Whether the leader lacks retained records that another replica had at its election.
 fn deletes_records(partition: &Partition) -> bool {
-    let mut replicas = partition.replicas.iter();
     partition.is_trimmed_on(partition.state.leader())
-        && replicas.any(|replica| !partition.is_trimmed_on(replica.broker))
+        && complete_followers(partition).next().is_some()
+}
+
+fn complete_followers(partition: &Partition) -> impl Iterator<Item = BrokerId> {
+    let complete = partition.complete_at_election.iter().copied();
+    complete.filter(|&id| id != partition.state.leader() && partition.replica(id).is_some())
 }
 
 /// Returns the known case that has just elected the leader of `partition`, if there is one.
@@ -71,7 +75,7 @@ fn name_deletion(cluster: &Cluster, partition: &Partition) -> Option<Deletion> {
 
 fn name_failover(partition: &Partition) -> Option<Deletion> {
     let isr = partition.state.isr();
-    if isr.iter().all(|&id| partition.is_trimmed_on(id)) {
+    if !complete_followers(partition).any(|id| isr.contains(&id)) {
         return Some(Deletion::OnlySuccessor);
     }
     (!was_moved_forward(partition)).then_some(Deletion::FailoverBeforeDemotion)
@@ -84,9 +88,9 @@ fn was_moved_forward(partition: &Partition) -> bool {
         list.iter().find(|&&id| id == leader || id == other) == Some(&leader)
     };
 
-    let isr = partition.state.isr().iter();
-    let mut complete = isr.filter(|&&id| !partition.is_trimmed_on(id));
-    complete.any(|&other| {
+    let isr = partition.state.isr();
+    let mut in_sync = complete_followers(partition).filter(|id| isr.contains(id));
+    in_sync.any(|other| {
         let mut reorders = partition.reorders.iter();
         reorders.any(|reorder| precedes(&reorder.to, other) && !precedes(&reorder.from, other))
     })

@@ -252,7 +252,8 @@ fn deletion_that_no_command_has_caused_is_a_named_case() {
         assert_eq!(failed(cluster, watch_retention), None);
 
         let excuse = Milestone::Limit(Limit::Deletion(deletion));
-        assert_eq!(cluster.report.count(excuse), 1, "{deletion:?}");
+        let trace = cluster.report.trace.join("\n");
+        assert_eq!(cluster.report.count(excuse), 1, "{deletion:?}:\n{trace}");
     }
 }
 

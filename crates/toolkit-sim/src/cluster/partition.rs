@@ -44,6 +44,9 @@ pub(crate) struct Partition {
     pub(crate) leader_since: Duration,
     /// The cause of the last leader change.
     pub(crate) elected_by: Option<Reason>,
+    /// The replicas that had all retained records at that change. Followers adopt the log start of
+    /// a new leader with their first fetch.
+    pub(crate) complete_at_election: Vec<BrokerId>,
     /// Whether a fault, rather than the toolkit, caused the preferred leader's last replacement.
     pub(crate) has_failed_over: bool,
     /// Whether an elected leader has ever lacked a committed record.
@@ -109,6 +112,7 @@ impl Partition {
             traffic: topic.traffic,
             replicas: state.replicas().iter().map(replica).collect(),
             assignment: state.replicas().clone(),
+            complete_at_election: state.replicas().to_vec(),
             reassigned_at: None,
             committed_at: now,
             has_failed_over: !state.isr().contains(&state.replicas()[0]),
@@ -191,6 +195,9 @@ impl Partition {
     pub(super) fn change(&mut self, state: &State, now: Duration) {
         if state.leader() != self.state.leader() {
             self.leader_since = now;
+
+            let brokers = self.replicas.iter().map(|replica| replica.broker);
+            self.complete_at_election = brokers.filter(|&id| !self.is_trimmed_on(id)).collect();
         }
         for replica in &mut self.replicas {
             if !state.adding().contains(&replica.broker) {
