@@ -153,12 +153,14 @@ impl Checker {
     }
 
     /// The roll has stopped in `step`. Kafka's rebalancer must elect neither a broker that has
-    /// `failed`, nor one of that step with the bad change.
+    /// `failed`, nor one of that step with the bad change. The roll has chosen the partitions of its
+    /// last drain from the state at `decided_at`.
     pub(crate) fn check_demoted(
         &mut self,
         cluster: &mut Cluster,
         step: &BTreeSet<BrokerId>,
         failed: &BTreeSet<BrokerId>,
+        decided_at: Duration,
     ) {
         let findings = cluster.partitions.values().filter_map(|it| {
             let node = &cluster.nodes[it.state.preferred_leader()?];
@@ -178,7 +180,7 @@ impl Checker {
                     || it.state.isr().len() <= it.min_isr
                     || !fault.fault.is_local()
             };
-            let faults = cluster.faults_of(it, cluster.now).filter(is_other);
+            let faults = cluster.faults_of(it, decided_at).filter(is_other);
             (is_bad && is_checked && has_successor).then(|| {
                 Finding::new(format!("the roll left {it} with a bad preferred leader"))
                     .explained_by(OtherCause::first(faults.filter(interferes)))

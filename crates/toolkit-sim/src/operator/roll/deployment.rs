@@ -88,6 +88,8 @@ struct Run {
     /// For the nodes whose restart has been requested a second time, when they were in sync.
     watched_since: BTreeMap<BrokerId, Duration>,
     last_step: BTreeSet<BrokerId>,
+    /// When the latest drain since that step began.
+    drained_at: Option<Duration>,
     verified: BTreeSet<BrokerId>,
     phases: BTreeSet<(BrokerId, RollPhase)>,
     last_wait: Option<(BrokerId, WaitReason)>,
@@ -408,7 +410,10 @@ impl<'a> Deployment<'a> {
             .world
             .check(|checker, cluster| match has_succeeded {
                 true => self.check_success(checker, cluster, &history),
-                false if has_failed => checker.check_demoted(cluster, step, &failed),
+                false if has_failed => {
+                    let decided_at = history.run.drained_at.unwrap_or(cluster.now);
+                    checker.check_demoted(cluster, step, &failed, decided_at);
+                }
                 false => {}
             });
     }
@@ -659,9 +664,11 @@ impl<'a> Deployment<'a> {
                 }
             }),
             RollEvent::Screened(admission) => operator.trace_note(admission),
+            RollEvent::Draining(_) => history.run.drained_at = Some(operator.world.cluster().now),
             RollEvent::Restarted(id) => _ = history.confirmed.insert(*id),
             RollEvent::Restarting(step) => operator.world.check(|checker, cluster| {
                 history.run.last_step.clone_from(step);
+                history.run.drained_at = None;
                 if step.len() > 1 {
                     cluster.reach(Milestone::ParallelStep);
                     let detail = format_args!("{step:?} restart before any broker has passed");
