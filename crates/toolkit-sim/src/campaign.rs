@@ -49,7 +49,7 @@ impl Campaign {
         Self {
             seeds: DEFAULT_SEEDS,
             cases: Cases::Sample(0),
-            ..Self::default()
+            ..Self::standard_sequences()
         }
     }
 

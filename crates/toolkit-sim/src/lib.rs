@@ -55,7 +55,7 @@ use crate::world::World;
 pub const DEFAULT_SEEDS: Range<u64> = 0..400;
 
 /// The seeds of the default run's free sequences.
-pub const DEFAULT_SEQUENCES: Range<u64> = 0..300;
+pub const DEFAULT_SEQUENCES: Range<u64> = 0..400;
 
 fn simulate(seed: u64, scenario: impl FnOnce(&mut Rng) -> Scenario) -> Report {
     let directory = scratch_directory();

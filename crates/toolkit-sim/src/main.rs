@@ -14,9 +14,9 @@ use klamm_toolkit_sim::{Campaign, Cases, Producers, Report, run};
 const USAGE: &str = "\
 usage: klamm-toolkit-sim [OPTION]
 
-Without an option, runs the default seeds and sample 0 of the sweep, and lists all failures. That
-run also fails if it excuses more violations than excuses.txt allows. With UPDATE_EXPECT=1, it
-rewrites that file.
+Without an option, runs the default seeds, the default sequences and sample 0 of the sweep, and
+lists all failures. That run also fails if it excuses more violations than excuses.txt allows. With
+UPDATE_EXPECT=1, it rewrites that file.
 
   --seed N                shows the run of one seed
   --seeds FIRST..END      runs these seeds
@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     } else {
         Vec::new()
     };
-    if args == ["--sequences", "default"] {
+    if args.is_empty() || args == ["--sequences", "default"] {
         errors.extend(report.vanished_failures());
     }
     for error in &errors {

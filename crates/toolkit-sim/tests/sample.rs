@@ -27,3 +27,11 @@ fn drain_survives_a_kill_at_every_step() {
         ..Campaign::default()
     });
 }
+
+#[test]
+fn sequences_have_only_known_failures() {
+    assert_passes(&Campaign {
+        sequences: (0..5).collect(),
+        ..Campaign::default()
+    });
+}

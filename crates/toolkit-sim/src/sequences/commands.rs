@@ -224,10 +224,17 @@ impl Process<'_> {
         let result = election.elect(&WholeCluster, options, drop).await;
 
         self.note_refusals(election.admissions());
-        if result? {
-            return Ok(());
+        result?;
+
+        let skips_unavailable = true;
+        if !election.has_succeeded(skips_unavailable) {
+            return Err("the election is incomplete".into());
         }
-        Err("the election is incomplete".into())
+
+        let mut outcomes = election.finish();
+        outcomes.retain(|_, outcome| outcome.is_unavailable());
+        self.invocation.transcript.borrow_mut().skipped = outcomes.into_keys().collect();
+        Ok(())
     }
 
     /// The operator continues an unfinished roll of the broker, and deletes a finished one's file.
@@ -277,7 +284,7 @@ impl Process<'_> {
         let journal = ReassignmentJournalFile::open(journal)?;
         let mut reassigner = Reassigner::new(&self.admin, journal).await?;
         if let Err(mut error) = reassigner.prepare(&targets, options).await {
-            reassigner.demote_refused(&mut error).await;
+            reassigner.abandon(&mut error).await?;
             return Err(error.into());
         }
         self.note_first_read();
@@ -292,8 +299,8 @@ impl Process<'_> {
         let result = reassigner.run(COPY_WAIT, drop).await;
         self.note_refusals(reassigner.admissions());
         result?;
-        if !reassigner.report().is_complete() {
-            return Err("not all partitions were reassigned".into());
+        if let Some(shortfall) = reassigner.shortfalls().first() {
+            return Err(format!("the run has left {shortfall:?}").into());
         }
 
         file.is_finished = true;
@@ -350,6 +357,8 @@ impl Process<'_> {
             Notice::KeptDrains { brokers, .. } => self.leave_out(brokers.iter().copied()),
             Notice::Avoided(admission) => self.leave_out([admission.broker]),
             Notice::Balanced(balance) => {
+                let event = format_args!("the balance regards {:?} as drained", balance.drained);
+                self.world.cluster().trace(event);
                 self.leave_out(balance.waiting.keys().chain(&balance.lagging).copied());
             }
             Notice::UnfinishedReassignment(_) => {

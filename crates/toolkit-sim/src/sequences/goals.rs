@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use klamm_client::TopicPartition;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
 use super::failure::{Breach, Verb};
 use super::model::{
-    Model, OBSERVATION_TIME, Placement, ProcessId, Transcript, count_check, lacks_share,
-    returned_broker,
+    Change, Model, OBSERVATION_TIME, Placement, ProcessId, Transcript, count_check, emptied_broker,
+    lacks_share, returned_broker,
 };
 use super::script::Command;
 use crate::cluster::{Cluster, Partition};
@@ -57,7 +58,7 @@ impl Model {
             Command::DrainHook(broker) => vec![outcome.find_unfinished_handover(broker)],
             Command::RestoreHook(broker) if outcome.may_have_stopped_drained(broker) => Vec::new(),
             Command::RestoreHook(broker) => vec![outcome.find_omitted_election(broker)],
-            Command::Timer => vec![outcome.find_unelected(|_, _| true)],
+            Command::Timer => vec![outcome.find_unelected(|place, _| !outcome.is_skipped(place))],
             Command::Balance => vec![outcome.find_imbalance()],
             Command::Transfer { partition, .. } => vec![outcome.find_untransferred(partition)],
             Command::Roll(broker, _) => vec![
@@ -89,9 +90,10 @@ impl Model {
             return;
         };
 
-        let count = self.count_preferred(broker);
+        let count = self.count_own(broker);
+        let total = self.count_preferred(broker);
         let most = self.most_preferred.entry(broker).or_default();
-        let had = std::mem::replace(most, count.max(*most));
+        let had = std::mem::replace(most, total.max(*most));
         let due = had.max(self.even_share(broker).ceil() as usize);
 
         restores.retain(|&other| {
@@ -113,6 +115,31 @@ impl Model {
         };
         let detail = format!("broker {broker} is preferred for {count} partitions, and had {had}");
         self.fail(cluster, kind, detail);
+    }
+
+    /// Counts the partitions that prefer `broker`, except those that it holds for a drained or
+    /// refused broker. The restore of that broker takes those back.
+    fn count_own(&self, broker: BrokerId) -> usize {
+        let is_borrowed = |place| {
+            let history = self.changes.iter().rev();
+            let promotions =
+                history.filter(|change| change.place == place && change.promoted().is_some());
+
+            let last = promotions.clone().next();
+            let command = last.and_then(|change| self.command_of(change));
+            let drained = command.and_then(emptied_broker);
+
+            // If a broker is refused during a roll, the roll's drain may be the one that replaces it.
+            let is_suspect = |id: &BrokerId| *id != broker && self.suspects.contains(id);
+            let replaces_suspect =
+                |change: &Change| change.before.replicas.first().is_some_and(is_suspect);
+            drained.is_some_and(|id| id != broker) || promotions.take(2).any(replaces_suspect)
+        };
+
+        self.placements
+            .iter()
+            .filter(|&(&place, now)| now.prefers(broker) && !is_borrowed(place))
+            .count()
     }
 }
 
@@ -183,7 +210,7 @@ impl Outcome<'_> {
             .unwrap_or(self.id);
 
         let is_displaced = model.changes_beside(stop).any(|change| {
-            let command = change.author.map(|id| model.processes[id].command);
+            let command = model.command_of(change);
             change.displaces(broker) && !command.is_some_and(is_drain_hook)
         });
         is_displaced || model.processes[stop].found_behind.contains(&broker)
@@ -261,6 +288,12 @@ impl Outcome<'_> {
             })
         })?;
         Some((Breach::LeavesWrongList, format!("leaves {partition}")))
+    }
+
+    fn is_skipped(&self, place: Place) -> bool {
+        let partition = &self.cluster.partitions[&place];
+        let id = TopicPartition::new(partition.topic.as_str(), partition.index);
+        self.transcript.skipped.contains(&id)
     }
 
     /// Returns the first of the unfinished runs of the same roll that the command continues.

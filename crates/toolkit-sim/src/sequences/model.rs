@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use klamm_client::TopicPartition;
 use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
@@ -100,6 +101,8 @@ pub(super) struct Transcript {
     pub(super) left_out: BTreeSet<BrokerId>,
     /// Whether it has said that it leaves some topics as they are.
     pub(super) omits_topics: bool,
+    /// The partitions that it has reported as skipped.
+    pub(super) skipped: BTreeSet<TopicPartition>,
     /// The reassignment file.
     pub(super) targets: Targets,
     /// The new leader of a transfer.
@@ -270,6 +273,11 @@ impl Model {
         })
     }
 
+    /// Returns the command that has made `change`, unless Kafka has made it.
+    pub(super) fn command_of(&self, change: &Change) -> Option<Command> {
+        change.author.map(|id| self.processes[id].command)
+    }
+
     pub(super) fn count_preferred(&self, broker: BrokerId) -> usize {
         count_preferred(self.placements.values(), broker)
     }
@@ -349,7 +357,7 @@ impl Model {
     }
 
     fn note_promotion(&mut self, change: &Change, broker: BrokerId) {
-        let command = change.author.map(|id| self.processes[id].command);
+        let command = self.command_of(change);
         if command.is_some() {
             for drain in &mut self.open_drains {
                 drain.complete_since = drain.complete_since.filter(|_| drain.broker != broker);
@@ -435,6 +443,16 @@ pub(super) fn returned_broker(command: Command) -> Option<BrokerId> {
         | Command::DrainHook(broker)
         | Command::RestoreHook(broker)
         | Command::Roll(broker, _) => Some(broker),
+        _ => None,
+    }
+}
+
+/// Returns the broker whose leaders `command` gives to the others.
+pub(super) fn emptied_broker(command: Command) -> Option<BrokerId> {
+    match command {
+        Command::Drain(broker, _) | Command::DrainHook(broker) | Command::Roll(broker, _) => {
+            Some(broker)
+        }
         _ => None,
     }
 }

@@ -161,7 +161,12 @@ impl Player {
         let mut cluster = self.world.cluster();
         match &exit {
             Some(Ok(())) => cluster.trace(format_args!("{name} succeeds")),
-            Some(Err(error)) => cluster.trace(format_args!("{name} fails: {error}")),
+            Some(Err(error)) => {
+                // The name of the scratch directory is random.
+                let scratch = self.directory.to_string_lossy();
+                let error = error.to_string().replace(&*scratch, "");
+                cluster.trace(format_args!("{name} fails: {error}"));
+            }
             None => {
                 cluster.trace(format_args!("{name} is killed"));
                 cluster.reach(Milestone::Interruption);

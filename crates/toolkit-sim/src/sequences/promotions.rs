@@ -10,7 +10,9 @@ use klamm_metadata::Place;
 use klamm_protocol::BrokerId;
 
 use super::failure::{Breach, Notice};
-use super::model::{Cause, Change, Model, OBSERVATION_TIME, OpenDrain, ProcessId, count_check};
+use super::model::{
+    Cause, Change, Model, OBSERVATION_TIME, OpenDrain, ProcessId, count_check, emptied_broker,
+};
 use super::script::Command;
 use crate::cluster::Cluster;
 
@@ -72,16 +74,21 @@ impl Model {
         let Promotion { broker, place, .. } = promotion;
         let history = self.changes.iter().rev();
         let mut history = history.filter(|change| change.place == place);
+        let process = &self.processes[promotion.author];
 
-        match self.processes[promotion.author].command {
+        match process.command {
             Command::Restore(..) | Command::Transfer { .. } => true,
             Command::Roll(own, _) if own == broker => {
+                // An earlier run of the roll may have made the drain.
                 let last = history.find(|change| change.displaces(broker));
-                matches!(self.command_of(last), Some(Command::Roll(id, _)) if id == broker)
+                let command = last.and_then(|change| self.command_of(change));
+                let found = process.found.get(&place);
+                found.is_some_and(|found| found.prefers(broker))
+                    || matches!(command, Some(Command::Roll(id, _)) if id == broker)
             }
             Command::DrainHook(own) | Command::RestoreHook(own) if own == broker => {
                 let last = history.find(|change| change.moves_back(broker));
-                self.command_of(last) == Some(Command::DrainHook(broker))
+                last.and_then(|change| self.command_of(change)) == Some(Command::DrainHook(broker))
             }
             _ => false,
         }
@@ -165,10 +172,13 @@ impl Model {
     ) -> Option<BrokerId> {
         let process = &self.processes[promotion.author];
         let partition = &cluster.partitions[&change.place];
-        let emptied = match process.command {
-            Command::Drain(id, _) | Command::DrainHook(id) | Command::Roll(id, _) => Some(id),
-            _ => None,
-        };
+        let emptied = emptied_broker(process.command);
+
+        // A leader that fails its trial returns its partition to the leader that is known to work.
+        let leader = change.before.leader;
+        if leader.is_some_and(|id| id != promotion.broker && cluster.nodes[id].rejects_writes()) {
+            return None;
+        }
 
         let may_be_drained = |id| {
             process.found_behind.contains(&id)
@@ -189,9 +199,5 @@ impl Model {
                 && !may_be_drained(id)
                 && !self.suspects.contains(&id)
         })
-    }
-
-    fn command_of(&self, change: Option<&Change>) -> Option<Command> {
-        Some(self.processes[change?.author?].command)
     }
 }
