@@ -306,7 +306,7 @@ impl<'a> Site<'a> {
             return Ok(prepared?);
         }
         if let Err(mut error) = prepared {
-            reassigner.demote_refused(&mut error).await;
+            reassigner.abandon(&mut error).await?;
             return Err(error.into());
         }
 
