@@ -227,7 +227,7 @@ async fn first_printed_command_accepts_a_harmless_change() {
     let mut c = Campaign::start(0, Change::None, "plugin.bucket=a").await;
     let admin = c.create_topic().await;
     c.properties = "plugin.bucket=b\nnum.partitions=3\nmessage.max.bytes=5000";
-    let line = format!("klamm {}", c.roll_line("1 2 --expect 'message.*'"));
+    let line = format!("klamm {}", c.roll_line("1 2 --expect message.max.bytes"));
     let (code, text, restarted) = c.roll(&admin, &line, Change::None, 1).await;
     assert_eq!((code, restarted), (Some(1), vec![1]), "{text}");
 
