@@ -113,6 +113,9 @@ pub(crate) enum Limit {
     IdlePartition,
     /// After `kill -9` during a failing trial, the ISR can shrink before the next run acts.
     KilledTrial,
+    /// Beside a stalled link, `reassignments --cancel` can act too late to take back the partition
+    /// of a killed trial. Only the cases that `sweep::SLOW_CANCELLATIONS` names have this excuse.
+    SlowCancellation,
     /// A lost connection looks like a hung leader, which is replaced without a trial.
     UnresponsiveLeader,
     /// A follower whose own fault ends just after a take-back makes the broker fail.

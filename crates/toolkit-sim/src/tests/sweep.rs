@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use crate::report::{Deletion, Limit, Milestone};
 use crate::steps::StepKind;
-use crate::sweep::bases;
+use crate::sweep::{SLOW_CANCELLATIONS, bases};
 use crate::{Campaign, Cases, Report};
 
 #[test]
@@ -166,6 +166,16 @@ fn regression_cases_pass() {
             report.runs() == 1 && report.has_passed(),
             "{name}: {report}"
         );
+    }
+}
+
+/// A fix of the fault must delete its record.
+#[test]
+fn each_recorded_slow_cancellation_still_occurs() {
+    for (name, _) in SLOW_CANCELLATIONS {
+        let report = run_cases(name);
+        let count = report.count(Milestone::Limit(Limit::SlowCancellation));
+        assert!(report.has_passed() && count == 1, "{name}: {report}");
     }
 }
 
