@@ -131,7 +131,7 @@ impl<'a> PlanRun<'a> {
     /// Prepares the restore of the `plan` in `store` as a step of an election. If the election has
     /// selected only a `part` of the plan's partitions, the others stay as they are.
     ///
-    /// The election has closed the stale files, and goes on to elect its preferred leaders itself.
+    /// The election has closed the stale files, and elects its preferred leaders after this call.
     pub(super) async fn restore_for_election(
         admin: &'a Admin,
         mut plan: Plan,

@@ -30,7 +30,7 @@ pub(super) enum Verb {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Breach {
-    /// The command has made a broker preferred, although this should have told it of the drain.
+    /// The command has made a drained broker preferred, despite this evidence of the drain.
     Promotes(Notice),
     /// A broker that the command should have emptied still leads a partition, or is preferred.
     LeavesLeader,
